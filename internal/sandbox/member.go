@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"regexp"
 	"strings"
 	"time"
 )
@@ -29,7 +28,7 @@ type Member struct {
 // String writes the member as ROLE/ID.
 func (m Member) String() string { return string(m.Role) + "/" + m.ID }
 
-var memberIDForm = regexp.MustCompile(`^[a-z0-9]{6}$`)
+const memberIDForm pattern = `^[a-z0-9]{6}$`
 
 // CheckMember refuses what cannot be a member. Errors: ErrInvalid.
 func CheckMember(m Member) error {

@@ -3,7 +3,6 @@ package sandbox
 import (
 	"cmp"
 	"net/netip"
-	"regexp"
 	"time"
 )
 
@@ -72,7 +71,7 @@ func (b *Sandbox) Membership() (NetworkMember, bool) {
 }
 
 // hostLabel is one part of a host name.
-var hostLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+const hostLabel pattern = `^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`
 
 // CheckNetworkName refuses what cannot name a network. Errors: ErrInvalid.
 func CheckNetworkName(name string) error {

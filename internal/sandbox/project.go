@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"regexp"
 	"slices"
 	"time"
 )
@@ -24,7 +23,7 @@ func ParseProject(name string) Project {
 }
 
 // projectForm has what names of projects are made of. A ':' is never in one: see NameKey.
-var projectForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
+const projectForm pattern = `^[a-z][a-z0-9-]{0,62}$`
 
 // NewProject reads the name of a project as people write it. Errors: ErrInvalid.
 func NewProject(name string) (Project, error) {

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,7 +64,7 @@ type StorageClass struct {
 	Default    bool `json:"-"`
 }
 
-var classNameForm = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+const classNameForm pattern = `^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`
 
 // Check refuses what is no storage class. Errors: ErrInvalid.
 func (c *StorageClass) Check() error {

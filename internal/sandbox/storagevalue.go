@@ -4,7 +4,6 @@ import (
 	"maps"
 	"net/netip"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -17,11 +16,11 @@ type valueForm struct {
 	want string
 }
 
-var (
+const (
 	// cephName is a name of Ceph's: of a user, a pool, a file system.
-	cephName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
-	hostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
-	number   = regexp.MustCompile(`^[0-9]{1,9}$`)
+	cephName pattern = `^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`
+	hostName pattern = `^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`
+	number   pattern = `^[0-9]{1,9}$`
 )
 
 // remotePath is a directory of another machine.
@@ -74,7 +73,7 @@ func CheckStorageValues(d StorageDriver, parameters map[string]string) error {
 }
 
 func matching(form string) func(string) bool {
-	return regexp.MustCompile(`^(` + form + `)$`).MatchString
+	return pattern(`^(` + form + `)$`).MatchString
 }
 
 func isHost(s string) bool {

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -123,7 +122,7 @@ type Invitation struct {
 }
 
 // userForm has what names of users are made of: they stand in addresses, and in what people type.
-var userForm = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
+const userForm pattern = `^[a-z0-9][a-z0-9._-]{0,62}$`
 
 // NewUserName reads the name of a user as people write it. Errors: ErrInvalid.
 func NewUserName(text string) (string, error) {

@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"regexp"
 	"slices"
 	"time"
 )
@@ -11,7 +10,7 @@ type VMID string
 
 const vmPrefix = "vm"
 
-var vmIDForm = regexp.MustCompile(`^` + vmPrefix + `[a-z0-9]{18}$`)
+const vmIDForm pattern = `^` + vmPrefix + `[a-z0-9]{18}$`
 
 // NewVMID returns a fresh id of a virtual machine.
 func NewVMID() VMID { return VMID(vmPrefix + randomText(18)) }
@@ -87,7 +86,7 @@ type VMSnapshot struct {
 	CreatedAt time.Time `json:"created_at"`
 }
 
-var vmSnapshotForm = regexp.MustCompile(`^[a-z][a-z0-9._-]{0,62}$`)
+const vmSnapshotForm pattern = `^[a-z][a-z0-9._-]{0,62}$`
 
 // CheckVMSnapshotName refuses what cannot be the name of a snapshot. Errors: ErrInvalid.
 func CheckVMSnapshotName(name string) error {
@@ -120,7 +119,7 @@ func VMActions() []VMAction {
 func (a VMAction) Valid() bool { return slices.Contains(VMActions(), a) }
 
 // VMName is how the machine is called by others: as host names are.
-var vmNameForm = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+const vmNameForm pattern = `^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`
 
 // CheckVMName refuses what cannot be the name of a virtual machine. Errors: ErrInvalid.
 func CheckVMName(name string) error {
@@ -174,7 +173,7 @@ type FirstBoot struct {
 	UserData string
 }
 
-var vmUserForm = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
+const vmUserForm pattern = `^[a-z_][a-z0-9_-]{0,31}$`
 
 const (
 	maxSSHKeys = 100

@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"regexp"
 	"time"
 )
 
@@ -17,7 +16,7 @@ type VMCredential struct {
 	CreatedBy string `json:"created_by,omitempty"`
 }
 
-var vmCredentialForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`)
+const vmCredentialForm pattern = `^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`
 
 // CheckVMCredentialName refuses what cannot be the name of a credential. Errors: ErrInvalid.
 func CheckVMCredentialName(name string) error {

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,7 @@ type VolumeID string
 
 const volumePrefix = "vol_"
 
-var volumeIDForm = regexp.MustCompile(`^` + volumePrefix + `[a-z0-9]{20}$`)
+const volumeIDForm pattern = `^` + volumePrefix + `[a-z0-9]{20}$`
 
 // NewVolumeID returns a fresh id of a volume.
 func NewVolumeID() VolumeID { return VolumeID(volumePrefix + randomText(20)) }
@@ -72,7 +71,7 @@ func (v *Volume) OnServers() bool {
 // Resizable reports whether its driver can give it a size, and a larger one later.
 func (v *Volume) Resizable() bool { return v.Fixed() || v.Driver == StorageCeph }
 
-var volumeNameForm = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}$`)
+const volumeNameForm pattern = `^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}$`
 
 // CheckVolumeName refuses what cannot be the name of a volume. Errors: ErrInvalid.
 func CheckVolumeName(name string) error {

@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"regexp"
 	"time"
 )
 
@@ -58,7 +57,7 @@ type Participant struct {
 
 const workshopPrefix = "ws"
 
-var workshopIDForm = regexp.MustCompile(`^` + workshopPrefix + `[a-z0-9]{18}$`)
+const workshopIDForm pattern = `^` + workshopPrefix + `[a-z0-9]{18}$`
 
 // NewWorkshopID returns a fresh id of a workshop.
 func NewWorkshopID() string { return workshopPrefix + randomText(18) }
