@@ -70,8 +70,8 @@ func (h buildHost) Open(ctx context.Context, o build.Opening) (build.Sandbox, er
 		return nil, err
 	}
 	rec := in.record()
-	rec.TemplateID, rec.Guest = o.Template, o.Guest
-	in.set(&rec) // the journal needs neither
+	rec.TemplateID, rec.Guest, rec.Engine = o.Template, o.Guest, o.Engine
+	in.set(&rec) // the journal needs none of them
 	if err := h.creator.startForBuild(ctx, in); err != nil {
 		h.guests.abandon(context.Background(), in)
 		return nil, err

@@ -38,7 +38,8 @@ func (r *run) finalize(ctx context.Context) (built, error) {
 		return out, nil
 	}
 	r.bd.stage(stepFinalize, startFrom, 1)
-	key := recipe.FinalKey(r.order.within(im.Digest), r.guest, r.order.size, recipe.Processes{
+	out.engine = r.order.engine
+	key := recipe.FinalKey(r.order.within(im.Digest)+string(out.engine), r.guest, r.order.size, recipe.Processes{
 		Start: r.order.start, Ready: r.order.ready, Guest: r.order.startGuest,
 	})
 	if m, ok := r.reuse(key); ok {
@@ -73,7 +74,7 @@ func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 
 // startAndSave runs the start command in a fresh sandbox of the final image until it is ready, and saves that.
 func (r *run) startAndSave(ctx context.Context) (*agentv1.Checkpoint, error) {
-	if err := r.openSandbox(ctx, r.layers); err != nil {
+	if err := r.openSandbox(ctx, r.layers, r.order.engine); err != nil {
 		return nil, err
 	}
 	defer r.closeSandbox()

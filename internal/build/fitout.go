@@ -55,7 +55,7 @@ func (r *run) fitOut(ctx context.Context, lacks *image.Lacks) error {
 
 // install runs a command as root in the build's sandbox, and returns the layer that it makes.
 func (r *run) install(ctx context.Context, install string) (layer string, err error) {
-	if err := r.openSandbox(ctx, nil); err != nil {
+	if err := r.openSandbox(ctx, nil, ""); err != nil {
 		return "", err
 	}
 	ctx, done := r.box.Within(ctx)

@@ -39,6 +39,7 @@ type Opening struct {
 	Image    string // digest
 	Size     sandbox.Resources
 	Guest    sandbox.GuestSettings
+	Engine   sandbox.Engine
 	// Waiting is called once where there is no room now: the node waits for it, for a while.
 	Waiting func(why error)
 }

@@ -28,6 +28,7 @@ type built struct {
 	config     *agentv1.ImageConfig
 	guest      sandbox.GuestSettings
 	checkpoint *agentv1.Checkpoint // nil without a start command
+	engine     sandbox.Engine      // what has saved it
 	start      string
 	ready      string
 	size       sandbox.Resources
@@ -228,7 +229,7 @@ func (b *build) since(from, limit int) (answer *agentv1.GetBuildResponse, news b
 		Checkpoint: b.out.checkpoint, EntriesTotal: int32(len(b.entries)), //nolint:gosec // bounded far below 2^31
 	}
 	if b.state == agentv1.BuildState_BUILD_STATE_READY {
-		answer.Config = b.out.config
+		answer.Config, answer.Engine = b.out.config, string(b.out.engine)
 		answer.Guest = wire.GuestToWire(b.out.guest)
 		answer.StartCommand, answer.ReadyCommand = b.out.start, b.out.ready
 		answer.Resources = wire.ResourcesToWire(b.out.size)

@@ -28,6 +28,7 @@ type order struct {
 	steps    []recipe.Step
 	start    string
 	ready    string
+	engine   sandbox.Engine // what both run in; steps always run in gVisor
 	// startGuest is what both run with where they are those of the template that is built on; nil: guest, as the steps leave it.
 	startGuest *sandbox.GuestSettings
 	runEnv     map[string]string // of RUN steps alone
@@ -63,6 +64,7 @@ func fromWireBuild(req *agentv1.BuildRequest) (*order, error) {
 		image:    image.Request{Sources: req.GetSources(), Username: req.GetRegistryUsername(), Password: req.GetRegistryPassword(), Asker: askerOf(req.GetAskedBy())},
 		base:     req.GetBaseImageDigest(), config: req.GetBaseConfig(), guest: wire.GuestFromWire(req.GetBaseGuest()), start: req.GetStartCommand(), ready: req.GetReadyCommand(),
 		size: wire.ResourcesFromWire(req.GetResources()), unsized: req.GetDefaultResources(), force: req.GetForce(), runEnv: req.GetRunEnv(), cache: req.GetCache(), tools: req.GetInstallTools(),
+		engine: sandbox.Engine(req.GetEngine()),
 	}
 	if req.GetStartGuest() != nil {
 		g := wire.GuestFromWire(req.GetStartGuest())

@@ -193,7 +193,7 @@ func stepText(s recipe.Step) string {
 // step runs one step in the sandbox and keeps what it changed.
 func (r *run) step(ctx context.Context, s recipe.Step, after sandbox.GuestSettings, i int) (layer string, err error) {
 	if r.box == nil {
-		if err := r.openSandbox(ctx, r.layers); err != nil {
+		if err := r.openSandbox(ctx, r.layers, ""); err != nil {
 			return "", err
 		}
 	}
@@ -217,13 +217,13 @@ func (r *run) step(ctx context.Context, s recipe.Step, after sandbox.GuestSettin
 }
 
 // openSandbox starts the sandbox that steps run in.
-func (r *run) openSandbox(ctx context.Context, layers []string) error {
+func (r *run) openSandbox(ctx context.Context, layers []string, engine sandbox.Engine) error {
 	im, err := r.compose(ctx, layers)
 	if err != nil {
 		return err
 	}
 	r.box, err = r.host.Open(ctx, Opening{
-		Build: r.bd.id, Template: r.bd.template, Image: im.Digest, Size: r.order.size, Guest: r.guest,
+		Build: r.bd.id, Template: r.bd.template, Image: im.Digest, Size: r.order.size, Guest: r.guest, Engine: engine,
 		Waiting: func(why error) { r.bd.note("", fmt.Sprintf("waiting for room: %v", why)) },
 	})
 	if err != nil {

@@ -228,7 +228,7 @@ func (c *Catalog) plan(ctx context.Context, t sandbox.Template, id string, r Rec
 		return task{}, err
 	}
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
-	next.message.Cache = string(t.Project)
+	next.message.Cache, next.message.Engine = string(t.Project), string(t.Engine)
 	if r.FromTemplate != "" {
 		from, base, err := c.ResolveBuild(ctx, r.FromTemplate)
 		if err != nil {

@@ -212,7 +212,7 @@ func (bd *builder) buildAt(ctx context.Context, node sandbox.NodeID, req *agentv
 		}
 		if p := w.GetCheckpoint(); p != nil {
 			b.Result.Checkpoint, b.Result.CheckpointBytes, b.checkpoint = wire.CheckpointKind(p.GetKind()), p.GetBytes(), p.GetId()
-			b.Result.MadeOn = bd.cluster.Fleet.Machine(node).Public()
+			b.Result.MadeOn, b.Result.Engine = bd.cluster.Fleet.Machine(node).Public(), sandbox.Engine(w.GetEngine())
 		}
 	case agentv1.BuildState_BUILD_STATE_FAILED:
 		b.State = sandbox.BuildFailed
@@ -299,7 +299,7 @@ func recordEnd(t *sandbox.Template, end Build, now time.Time) error {
 		b.State, b.Error, b.FailedStep, b.FinishedAt = end.State, end.Error, end.FailedStep, now
 		if end.State == sandbox.BuildReady {
 			b.ImageDigest, b.ImageBytes, b.Source, b.Guest = end.Result.ImageDigest, end.Result.ImageBytes, end.Result.Source, end.Result.Guest
-			b.Config = end.Result.Config
+			b.Config, b.Engine = end.Result.Config, end.Result.Engine
 			b.Checkpoint, b.CheckpointBytes, b.MadeOn = end.Result.Checkpoint, end.Result.CheckpointBytes, end.Result.MadeOn
 			b.StartCommand = cmp.Or(end.Result.StartCommand, b.StartCommand)
 			b.ReadyCommand = cmp.Or(end.Result.ReadyCommand, b.ReadyCommand)

@@ -47,7 +47,12 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 
 // nodeFor returns the node that is to build.
 func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (sandbox.NodeID, error) {
-	decision := bd.cluster.Fleet.Place(scheduler.Request{Image: msg.GetBaseImageDigest()}, time.Now())
+	ask := scheduler.Request{Image: msg.GetBaseImageDigest(), Engine: sandbox.Engine(msg.GetEngine()).AtNode()}
+	decision := bd.cluster.Fleet.Place(ask, time.Now())
+	if len(decision.Candidates) == 0 && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
+		ask.Engine = ""
+		decision = bd.cluster.Fleet.Place(ask, time.Now())
+	}
 	if len(decision.Candidates) == 0 {
 		return "", sandbox.Unavailablef("no node can build: %s", decision.Explain(cluster.Explained))
 	}

@@ -21,7 +21,7 @@ func engineOf(t *sandbox.Template, b *sandbox.Build, req *CreateRequest) (sandbo
 	case b.Checkpoint != "" && t.Kind == sandbox.TemplateSnapshot && req.Metadata[sandbox.KeyEngine] == "":
 		engine = b.Engine
 	case b.Checkpoint != "" && b.Engine != engine:
-		return "", sandbox.Unsupportedf("template %q holds what was saved by the engine %s, which alone can go on from there, not %s: build it without a start command, or leave the engine out",
+		return "", sandbox.Unsupportedf("template %q holds what was saved by the engine %s, which alone can go on from there, not %s: build it again with --engine %[3]s, on nodes of this version, or choose %[2]s",
 			req.Template, b.Engine, engine)
 	}
 	if engine != "" && len(req.Volumes) > 0 {

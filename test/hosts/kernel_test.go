@@ -1,6 +1,8 @@
 package hosts_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -48,4 +50,16 @@ func TestSandboxInMachine(t *testing.T) {
 	if processWith(t, id) {
 		t.Errorf("the QEMU of sandbox %s runs after its end", id)
 	}
+
+	// A template's start command runs in a machine too, and its sandboxes go on with that process.
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte("FROM base\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, engine := range []string{"gvisor", "qemu"} { // what the first has saved is no cached result for the second
+		run("", "template", "build", dir, "--name", "app", "--from-template", "base", "--engine", engine,
+			"--start-cmd", "echo $$ >/tmp/pid; exec sleep 9999", "--ready-cmd", "test -s /tmp/pid")
+	}
+	id = run("", "sandbox", "create", "app", "--timeout", "1h")
+	run("cloud-amd64 sleep "+id, "sandbox", "exec", id, "echo $(uname -r) $(cat /proc/$(cat /tmp/pid)/comm) $(hostname)")
 }

@@ -5606,7 +5606,9 @@ type BuildRequest struct {
 	// The role of the key that asks, or "root". Empty is from a server that knows no roles: then nothing is refused.
 	AskedBy string `protobuf:"bytes,18,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
 	// Results of steps are found by builds with the same cache alone. Nodes of earlier versions have one for all.
-	Cache         string `protobuf:"bytes,19,opt,name=cache,proto3" json:"cache,omitempty"`
+	Cache string `protobuf:"bytes,19,opt,name=cache,proto3" json:"cache,omitempty"`
+	// What the start and the ready command run in; empty for gVisor, which nodes of earlier versions always take.
+	Engine        string `protobuf:"bytes,20,opt,name=engine,proto3" json:"engine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5770,6 +5772,13 @@ func (x *BuildRequest) GetAskedBy() string {
 func (x *BuildRequest) GetCache() string {
 	if x != nil {
 		return x.Cache
+	}
+	return ""
+}
+
+func (x *BuildRequest) GetEngine() string {
+	if x != nil {
+		return x.Engine
 	}
 	return ""
 }
@@ -5979,10 +5988,12 @@ type GetBuildResponse struct {
 	// The number of lines in the whole log.
 	EntriesTotal int32 `protobuf:"varint,12,opt,name=entries_total,json=entriesTotal,proto3" json:"entries_total,omitempty"`
 	// Of the template that was made: the request's, or where that has none, those that its source names of itself.
-	StartCommand  string       `protobuf:"bytes,13,opt,name=start_command,json=startCommand,proto3" json:"start_command,omitempty"`
-	ReadyCommand  string       `protobuf:"bytes,14,opt,name=ready_command,json=readyCommand,proto3" json:"ready_command,omitempty"`
-	Resources     *Resources   `protobuf:"bytes,15,opt,name=resources,proto3" json:"resources,omitempty"`
-	Config        *ImageConfig `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
+	StartCommand string       `protobuf:"bytes,13,opt,name=start_command,json=startCommand,proto3" json:"start_command,omitempty"`
+	ReadyCommand string       `protobuf:"bytes,14,opt,name=ready_command,json=readyCommand,proto3" json:"ready_command,omitempty"`
+	Resources    *Resources   `protobuf:"bytes,15,opt,name=resources,proto3" json:"resources,omitempty"`
+	Config       *ImageConfig `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
+	// What has saved the checkpoint; empty for gVisor.
+	Engine        string `protobuf:"bytes,17,opt,name=engine,proto3" json:"engine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6127,6 +6138,13 @@ func (x *GetBuildResponse) GetConfig() *ImageConfig {
 		return x.Config
 	}
 	return nil
+}
+
+func (x *GetBuildResponse) GetEngine() string {
+	if x != nil {
+		return x.Engine
+	}
+	return ""
 }
 
 type RemoveTemplateRequest struct {
@@ -6807,7 +6825,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\fLogsResponse\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xcd\x06\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xe5\x06\n" +
 	"\fBuildRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12\x18\n" +
@@ -6832,7 +6850,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vstart_guest\x18\x11 \x01(\v2\x17.agent.v1.GuestSettingsR\n" +
 	"startGuest\x12\x19\n" +
 	"\basked_by\x18\x12 \x01(\tR\aaskedBy\x12\x14\n" +
-	"\x05cache\x18\x13 \x01(\tR\x05cache\x1a9\n" +
+	"\x05cache\x18\x13 \x01(\tR\x05cache\x12\x16\n" +
+	"\x06engine\x18\x14 \x01(\tR\x06engine\x1a9\n" +
 	"\vRunEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"h\n" +
@@ -6848,7 +6867,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\bbuild_id\x18\x01 \x01(\tR\abuildId\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x05R\x06offset\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xe5\x04\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xfd\x04\n" +
 	"\x10GetBuildResponse\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.agent.v1.BuildStateR\x05state\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1a\n" +
@@ -6870,7 +6889,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\rstart_command\x18\r \x01(\tR\fstartCommand\x12#\n" +
 	"\rready_command\x18\x0e \x01(\tR\freadyCommand\x121\n" +
 	"\tresources\x18\x0f \x01(\v2\x13.agent.v1.ResourcesR\tresources\x12-\n" +
-	"\x06config\x18\x10 \x01(\v2\x15.agent.v1.ImageConfigR\x06config\"[\n" +
+	"\x06config\x18\x10 \x01(\v2\x15.agent.v1.ImageConfigR\x06config\x12\x16\n" +
+	"\x06engine\x18\x11 \x01(\tR\x06engine\"[\n" +
 	"\x15RemoveTemplateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12!\n" +
