@@ -14,8 +14,8 @@ func NewPassword(first *sandbox.FirstBoot, wanted bool) (string, error) {
 	if !wanted {
 		return "", nil
 	}
-	password := rand.Text() // 128 bits, easy to type
-	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+	password := rand.Text()                                                    // 128 bits, easy to type
+	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost) // nobody guesses 128 bits at any cost, and the default takes as long as the rest of a create
 	if err != nil {
 		return "", fmt.Errorf("make password: %w", err)
 	}
