@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"sync"
 
 	"github.com/cloister-dev/cloister/internal/durable"
@@ -59,16 +57,12 @@ func (d *agentDisk) write() error {
 }
 
 // knowsBadges reports whether QEMU can tell a machine's agent whose it is.
-func (t *Tools) knowsBadges() bool {
-	major, _, _ := strings.Cut(t.Version, ".")
-	n, err := strconv.Atoi(major)
-	return err == nil && n >= badgeSince
-}
+func (t *Tools) knowsBadges() bool { return t.major() >= badgeSince }
 
 // introduce gives the agent of a machine that is about to start a new token; empty where the machine gets no agent. It requires the turn.
 func (m *machine) introduce() (token string, err error) {
 	rec, _ := m.now()
-	if token = rand.Text(); m.hasMemory() {
+	if token = rand.Text(); m.continues() {
 		token = rec.AgentToken
 	}
 	if !m.tools.knowsBadges() || token == "" {

@@ -31,6 +31,9 @@ func (m *machine) offNow() (*record, error) {
 // restNow is offNow for what changes the disk, or copies it: a machine that goes on from its memory needs the disk as it was. It requires the turn.
 func (m *machine) restNow() (*record, error) {
 	rec, err := m.offNow()
+	if err == nil && rec.Moving {
+		err = errMoving(rec)
+	}
 	if err == nil && m.hasMemory() {
 		err = sandbox.Conflictf("virtual machine %s goes on with what it had in memory when it is started: start it, and stop it then", rec.Name)
 	}

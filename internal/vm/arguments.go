@@ -11,6 +11,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/vm/badge"
 )
 
+// diskNode is what QEMU calls the machine's disk.
+const diskNode = "disk0"
+
 // node is one of QEMU's block devices.
 type node map[string]any
 
@@ -33,10 +36,10 @@ func arguments(t *Tools, rec *record, disk string) []string {
 		// Viewers are passed to it one by one: see Screen. The tablet has their pointer be where the system's is, as soon as that has a driver for it.
 		"-vnc", "none,share=ignore", "-device", "VGA", "-device", "virtio-tablet-pci", "-object", "rng-random,id=rng0,filename=/dev/urandom", "-device", "virtio-rng-pci,rng=rng0",
 		"-blockdev", node{
-			"node-name": "disk0", "driver": "qcow2", "discard": "unmap", "file": node{"driver": "file", "filename": disk, "discard": "unmap"},
+			"node-name": diskNode, "driver": "qcow2", "discard": "unmap", "file": node{"driver": "file", "filename": disk, "discard": "unmap"},
 			"backing": node{"driver": string(rec.Format), "read-only": true, "file": node{"driver": "file", "filename": image, "read-only": true}},
 		}.String(),
-		"-device", "virtio-blk-pci,drive=disk0,bootindex=1",
+		"-device", "virtio-blk-pci,drive=" + diskNode + ",bootindex=1",
 		"-netdev", "user,id=net0", "-device", "virtio-net-pci,netdev=net0,romfile=,mac=" + macOf(rec.ID),
 	}
 	if rec.Seeded { // by virtio: kernels for clouds know nothing else

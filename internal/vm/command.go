@@ -37,6 +37,8 @@ func (m *machine) do(ctx context.Context, action sandbox.VMAction, grace time.Du
 	rec, r := m.now()
 	state := rec.Status.State
 	switch {
+	case rec.Moving && (r != nil || action != sandbox.VMStop):
+		return errMoving(&rec)
 	case action == sandbox.VMStart && r == nil:
 		return m.start(ctx)
 	case action == sandbox.VMStart && state == sandbox.VMRunning, action == sandbox.VMStop && r == nil, action == sandbox.VMPause && state == sandbox.VMPaused,

@@ -15,8 +15,10 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/sparse"
 	"github.com/cloister-dev/cloister/internal/vm/jail"
 	"github.com/cloister-dev/cloister/internal/vm/seed"
+	"github.com/cloister-dev/cloister/internal/vm/transit"
 )
 
 // Export writes what a machine is made of that is off: its record, the disk that tells the system inside of itself, and its disk. With Leave it does not start
@@ -50,13 +52,29 @@ func (ms *Machines) Export(ctx context.Context, id sandbox.VMID, how Leaving, be
 			return err
 		}
 	}
-	return m.exportAll(ctx, rec, begin())
+	files := filesOf(rec, false)
+	if m.hasMemory() {
+		files = append(files, memoryFile)
+	}
+	return m.exportAll(ctx, rec, files, begin())
+}
+
+// filesOf names the files that follow a machine's record. The disk of one that runs is copied by QEMU, but for its snapshots.
+func filesOf(rec *record, runs bool) []string {
+	var files []string
+	if rec.Seeded {
+		files = append(files, seedFile)
+	}
+	if !runs || len(rec.Snapshots) > 0 {
+		files = append(files, diskFile)
+	}
+	return files
 }
 
 // Leaving says how a machine is taken elsewhere.
 type Leaving struct{ Leave, Running bool }
 
-func (m *machine) exportAll(ctx context.Context, rec *record, out io.Writer) error {
+func (m *machine) exportAll(ctx context.Context, rec *record, files []string, out io.Writer) error {
 	raw, err := json.Marshal(rec)
 	if err != nil {
 		return err
@@ -64,13 +82,6 @@ func (m *machine) exportAll(ctx context.Context, rec *record, out io.Writer) err
 	to := tar.NewWriter(out)
 	if err := addToTar(to, recordFile, int64(len(raw)), bytes.NewReader(raw)); err != nil {
 		return err
-	}
-	files := []string{diskFile}
-	if rec.Seeded {
-		files = []string{seedFile, diskFile}
-	}
-	if m.hasMemory() {
-		files = append(files, memoryFile)
 	}
 	for _, name := range files {
 		if err := m.export(ctx, to, name); err != nil {
@@ -86,7 +97,7 @@ func addToTar(to *tar.Writer, name string, size int64, from io.Reader) error {
 	if err := to.WriteHeader(&tar.Header{Name: name, Size: size, Mode: fileMode, Format: tar.FormatPAX}); err != nil {
 		return err
 	}
-	_, err := io.Copy(to, from)
+	_, err := io.CopyN(to, from, size) // the disk of a machine that runs may grow meanwhile
 	return err
 }
 
@@ -119,7 +130,13 @@ func (ms *Machines) Settle(ctx context.Context, id sandbox.VMID) (Machine, error
 	if !rec.Moving {
 		return m.look(), nil
 	}
-	if err := m.change(func(r *record) { r.Moving, r.Status.Reason = false, "it was moved, or was to be" }); err != nil {
+	next := status(sandbox.VMRunning, "") // by which the next process has it continue, should this one end now
+	if r == nil {
+		next = rec.Status
+		next.Reason = "it was moved, or was to be"
+	}
+	if err := m.change(func(r *record) { r.Moving, r.Status = false, next }); err != nil {
+		_ = m.change(func(r *record) { *r = rec }) // so that the server says it again
 		return m.look(), err
 	}
 	if r == nil && !m.hasMemory() {
@@ -135,6 +152,11 @@ func (ms *Machines) Settle(ctx context.Context, id sandbox.VMID) (Machine, error
 
 // Import makes a machine of what Export wrote. The node must have its image. Errors: as of Put, and ErrConflict where it is here already.
 func (ms *Machines) Import(ctx context.Context, c *sandbox.VMCopy, from io.Reader) (Machine, error) {
+	return ms.admit(ctx, c, from, nil)
+}
+
+// admit makes a machine of its files and, if it runs, of what comes over the streams of arriving.
+func (ms *Machines) admit(ctx context.Context, c *sandbox.VMCopy, from io.Reader, arriving *transit.Streams) (Machine, error) {
 	if !c.VM.ID.Valid() || !IsDigest(c.VM.Image) || !c.VM.Format.Valid() {
 		return Machine{}, sandbox.Invalidf("virtual machine %.40q: its definition has parts that make no sense", c.VM.ID)
 	}
@@ -143,7 +165,8 @@ func (ms *Machines) Import(ctx context.Context, c *sandbox.VMCopy, from io.Reade
 	}
 	m := ms.newMachine(&record{VM: c.VM, Moving: c.Moving, Board: ms.tools.Board, Status: status(sandbox.VMCreating, "its disk is on its way")})
 	m.turn <- struct{}{} // nobody else has it yet
-	defer func() { <-m.turn }()
+	m.arriving = arriving
+	defer func() { m.arriving = nil; <-m.turn }()
 	ms.mu.Lock()
 	there := ms.machines[c.VM.ID] != nil
 	if !there {
@@ -153,20 +176,13 @@ func (ms *Machines) Import(ctx context.Context, c *sandbox.VMCopy, from io.Reade
 	if there {
 		return Machine{}, sandbox.Conflictf("virtual machine %s is on node %s already", c.VM.Name, ms.cfg.Node)
 	}
-	err := m.receive(ctx, c, tar.NewReader(from))
-	if err == nil && m.hasMemory() { // it goes on here, or its old node hears why not
-		if err = m.turnOn(ctx); err != nil {
-			rec, _ := m.now()
-			err = errors.Join(err, m.cfg.Room.Adjust(context.WithoutCancel(ctx), sandbox.Resources{}.Sub(heldDisk(&rec))))
-		}
-	}
-	if err != nil {
+	if err := m.receive(ctx, c, tar.NewReader(from)); err != nil {
 		return Machine{}, errors.Join(fmt.Errorf("make virtual machine %s of another one: %w", c.VM.Name, err), m.forget())
 	}
 	return m.look(), nil
 }
 
-// receive makes the machine's files. It requires the turn.
+// receive makes the machine's files, and the QEMU of one that ran. It requires the turn.
 func (m *machine) receive(ctx context.Context, c *sandbox.VMCopy, from *tar.Reader) error {
 	if !m.HasImage(c.VM.Image) {
 		return sandbox.NotFoundf("image %s is not on node %s", c.VM.Image, m.cfg.Node)
@@ -188,14 +204,40 @@ func (m *machine) receive(ctx context.Context, c *sandbox.VMCopy, from *tar.Read
 	if err := m.cfg.Room.Claim(ctx, "virtual machine "+rec.Name, held); err != nil {
 		return err
 	}
-	if err := m.receiveFiles(c, &rec, from); err != nil {
-		return errors.Join(err, m.cfg.Room.Adjust(context.WithoutCancel(ctx), sandbox.Resources{}.Sub(held)))
+	if err = m.receiveFiles(c, &rec, from); err == nil {
+		err = m.complete(ctx, &rec)
 	}
-	reason := "it has not been started yet"
-	if c.Moving {
+	if err == nil {
+		return nil
+	}
+	if _, r := m.now(); r != nil {
+		r.quit(context.WithoutCancel(ctx))
+		err = errors.Join(err, m.ended(ctx, r))
+	}
+	return errors.Join(err, m.cfg.Room.Adjust(context.WithoutCancel(ctx), sandbox.Resources{}.Sub(held)))
+}
+
+// complete makes a machine whose files have come one that is kept. It requires the turn.
+func (m *machine) complete(ctx context.Context, rec *record) error {
+	if m.arriving != nil {
+		if err := m.blankDisk(ctx, *rec); err != nil {
+			return err
+		}
+	}
+	if err := m.change(func(r *record) { *r = *rec }); err != nil {
+		return err
+	}
+	state, reason := sandbox.VMStopped, "it has not been started yet"
+	if rec.Moving {
 		reason = movingReason
 	}
-	return m.change(func(r *record) { *r = rec; r.Made, r.Status = true, status(sandbox.VMStopped, reason) })
+	if m.continues() { // it goes on here, or its old node hears why not
+		if err := m.turnOn(ctx); err != nil {
+			return err
+		}
+		state = sandbox.VMPaused
+	}
+	return m.change(func(r *record) { r.Made, r.Status = true, status(state, reason) })
 }
 
 // maxRecord bounds a machine's record, in bytes.
@@ -208,10 +250,7 @@ func (m *machine) receiveFiles(c *sandbox.VMCopy, rec *record, from *tar.Reader)
 	if err := rec.write(m.dir); err != nil {
 		return err
 	}
-	for _, name := range []string{seedFile, diskFile} {
-		if name == seedFile && !rec.Seeded {
-			continue
-		}
+	for _, name := range filesOf(rec, m.arriving != nil) {
 		head, err := from.Next()
 		if err != nil || head.Name != name {
 			return fmt.Errorf("its %s did not come: %w", name, err)
@@ -219,19 +258,19 @@ func (m *machine) receiveFiles(c *sandbox.VMCopy, rec *record, from *tar.Reader)
 		if most := heldDisk(rec).DiskBytes; head.Size > most+most/tablesPart+tablesLeast {
 			return sandbox.Invalidf("its %s has %d bytes, which is more than it can have", name, head.Size)
 		}
-		if err := writeSparse(filepath.Join(m.dir, name), from, head.Size); err != nil {
+		if err := writeSparse(filepath.Join(m.dir, name), from); err != nil {
 			return err
 		}
+		if name == diskFile {
+			if err := os.Chown(filepath.Join(m.dir, name), jail.Nobody, jail.Nobody); err != nil {
+				return err
+			}
+		}
 	}
-	if err := m.receiveMemory(rec, from); err != nil {
+	if err := m.receiveMemory(rec, from); err != nil || !rec.Seeded {
 		return err
 	}
-	if rec.Seeded {
-		if err := m.settleSeed(c, rec); err != nil {
-			return err
-		}
-	}
-	return os.Chown(filepath.Join(m.dir, diskFile), jail.Nobody, jail.Nobody)
+	return m.settleSeed(c, rec)
 }
 
 // settleSeed has the disk that tells the system inside of itself say the same as before to one that has moved, and to a copy that it is another one.
@@ -254,26 +293,17 @@ func (m *machine) receiveMemory(rec *record, from *tar.Reader) error {
 	case head.Name != memoryFile || !rec.Moving || head.Size > mostMemory(rec.MemoryBytes):
 		return sandbox.Invalidf("beside its disk came %.40q with %d bytes; want its memory alone, where it moves", head.Name, head.Size)
 	}
-	return writeSparse(m.memoryPath(), from, head.Size)
+	return writeSparse(m.memoryPath(), from)
 }
 
 // writeSparse writes a file that takes no room for what is empty of it.
-func writeSparse(path string, from io.Reader, size int64) error {
+func writeSparse(path string, from io.Reader) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, fileMode) //nolint:gosec // the machine's own
 	if err != nil {
 		return err
 	}
-	const block = 64 << 10
-	buf, empty := make([]byte, block), make([]byte, block)
-	for at := int64(0); at < size && err == nil; {
-		part := buf[:min(block, size-at)]
-		if _, err = io.ReadFull(from, part); err == nil && !bytes.Equal(part, empty[:len(part)]) {
-			_, err = f.WriteAt(part, at)
-		}
-		at += int64(len(part))
-	}
-	if err == nil {
-		err = errors.Join(f.Truncate(size), f.Chmod(fileMode), f.Sync())
+	if err = sparse.Copy(f, from); err == nil {
+		err = errors.Join(f.Chmod(fileMode), f.Sync())
 	}
 	return errors.Join(err, f.Close())
 }

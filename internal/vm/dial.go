@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/cloister-dev/cloister/internal/loopback"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -65,54 +64,48 @@ func (ms *Machines) Reach(ctx context.Context, id sandbox.VMID, port int) (net.C
 	if rec.Status.State == sandbox.VMPaused || rec.Status.State == sandbox.VMSuspended {
 		return nil, sandbox.Conflictf("virtual machine %s is %s: resume it first", rec.Name, rec.Status.State)
 	}
-	if r == nil || !m.hasAgent(ctx, r) {
-		if r != nil && port == sandbox.AgentPort {
-			return nil, errRefused(port, rec.Name)
-		}
+	if r != nil && port == sandbox.AgentPort && !r.agent.ask(ctx, m.probeAgent) {
+		return nil, errRefused(port, rec.Name)
+	}
+	if r == nil || port == sandbox.AgentPort || !r.agent.atHand(ctx, m.probeAgent) {
 		return ms.Dial(ctx, id, port)
 	}
 	c, err := ms.Dial(ctx, id, sandbox.AgentPort)
-	if err != nil || port == sandbox.AgentPort {
-		return c, err
+	if err != nil {
+		return nil, err
 	}
 	err = loopback.Ask(ctx, c, rec.AgentToken, uint16(port)) //nolint:gosec // a port
 	if errors.Is(err, loopback.ErrRefused) {
 		return nil, errRefused(port, rec.Name)
 	}
 	if err != nil { // the system is just starting again, or has done away with it
-		r.agent.Store(false)
+		r.agent.note(ctx, err)
 		return ms.Dial(ctx, id, port)
 	}
 	return c, nil
 }
 
-// agentPatience is how long an agent may take to say that it is there.
-const agentPatience = 3 * time.Second
+var errNoAgent = errors.New("no agent runs inside")
 
-// hasAgent reports whether there is an agent inside that answers, or has before.
-func (m *machine) hasAgent(ctx context.Context, r *run) bool {
-	if r.agent.Load() {
-		return true
+// probeAgent is a probe.
+func (m *machine) probeAgent(ctx context.Context) error {
+	if rec, _ := m.now(); rec.AgentToken == "" || rec.Status.State != sandbox.VMRunning && rec.Status.State != sandbox.VMStopping {
+		return errNoAgent
 	}
-	if rec, _ := m.now(); rec.AgentToken == "" {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, agentPatience)
-	defer cancel()
 	way := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return m.Dial(ctx, m.id, sandbox.AgentPort) }}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://machine/health", http.NoBody)
 	if err != nil {
-		return false
+		return err
 	}
 	resp, err := (&http.Client{Transport: way}).Do(req)
 	if err != nil {
-		return false
+		return err
 	}
 	_ = resp.Body.Close() // nothing is in it
-	if resp.StatusCode == http.StatusNoContent {
-		r.agent.Store(true)
+	if resp.StatusCode != http.StatusNoContent {
+		return errNoAgent
 	}
-	return r.agent.Load()
+	return nil
 }
 
 // open has QEMU pass connections to an address on to a port inside. What an earlier process opened is open still.

@@ -54,6 +54,9 @@ func (m *machine) begin(r *run) {
 
 // follow notes what becomes of a machine until its QEMU ends, or this process leaves it.
 func (m *machine) follow(ctx context.Context, r *run) {
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	m.background(func(context.Context) { r.agent.watch(watching, m.probeAgent) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -99,7 +102,7 @@ func (m *machine) observe(ctx context.Context, r *run) error {
 	}
 	defer release()
 	rec, now := m.now()
-	if now != r {
+	if now != r || rec.Moving { // one that moves stands still until Settle
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
@@ -113,7 +116,7 @@ func (m *machine) observe(ctx context.Context, r *run) error {
 	next := sandbox.VMStatus{State: sandbox.VMRunning}
 	switch says.Status {
 	case "running":
-	case "paused", "prelaunch":
+	case "paused", "prelaunch", "finish-migrate", "postmigrate":
 		next = sandbox.VMStatus{State: sandbox.VMPaused, Reason: "it was paused"}
 	case "io-error":
 		next = sandbox.VMStatus{State: sandbox.VMPaused, Reason: "its disk cannot be written"}

@@ -147,8 +147,8 @@ func (h *host) holds() sandbox.Resources {
 	return h.held
 }
 
-// putGuest gives the node the image of the small system, and returns a machine that begins with it.
-func putGuest(t *testing.T, ms *vm.Machines, name string) sandbox.VM {
+// putImage gives the node the image of the small system, and returns its digest.
+func putImage(t *testing.T, ms *vm.Machines) string {
 	t.Helper()
 	disk := append(bytes.Clone(guest), make([]byte, 1<<20-len(guest))...)
 	sum := sha256.Sum256(disk)
@@ -156,6 +156,13 @@ func putGuest(t *testing.T, ms *vm.Machines, name string) sandbox.VM {
 	if err := ms.PutImage(t.Context(), digest, bytes.NewReader(disk)); err != nil {
 		t.Fatal(err)
 	}
+	return digest
+}
+
+// putGuest returns a new machine that begins with that image.
+func putGuest(t *testing.T, ms *vm.Machines, name string) sandbox.VM {
+	t.Helper()
+	digest := putImage(t, ms)
 	machine := sandbox.VM{
 		ID: sandbox.NewVMID(), Name: name, Node: "aaaaaa", Image: digest, Format: sandbox.DiskRaw, CPUs: 1, MemoryBytes: 64 << 20, DiskBytes: 16 << 20,
 	}

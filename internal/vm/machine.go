@@ -7,14 +7,15 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/guestnet"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/vm/jail"
+	"github.com/cloister-dev/cloister/internal/vm/qcow2"
 	"github.com/cloister-dev/cloister/internal/vm/seed"
+	"github.com/cloister-dev/cloister/internal/vm/transit"
 )
 
 // machine is one virtual machine.
@@ -24,6 +25,8 @@ type machine struct {
 	dir string
 	// turn is held by the operation that changes the machine.
 	turn chan struct{}
+	// arriving leads to the node from which the machine is coming while it runs. The turn guards it.
+	arriving *transit.Streams
 
 	mu sync.Mutex
 	// rec is replaced as a whole by whoever has the turn.
@@ -126,7 +129,10 @@ func (m *machine) make(ctx context.Context, first *sandbox.FirstBoot) error {
 	if err := m.cfg.Room.Claim(ctx, "virtual machine "+rec.Name, held); err != nil {
 		return err
 	}
-	err := m.makeDisk(ctx, &rec)
+	err := m.makeDir(&rec)
+	if err == nil {
+		err = m.makeDisk(&rec)
+	}
 	if err == nil && first != nil {
 		err = seed.Write(filepath.Join(m.dir, seedFile), toldOf(&rec), first)
 	}
@@ -146,26 +152,21 @@ func toldOf(rec *record) seed.Machine {
 	return seed.Machine{ID: rec.ID, Host: rec.Name, MAC: macOf(rec.ID)}
 }
 
-func (m *machine) makeDisk(ctx context.Context, rec *record) error {
+func (m *machine) makeDir(rec *record) error {
 	if err := os.Mkdir(m.dir, dirMode); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	if err := rec.write(m.dir); err != nil {
+	return rec.write(m.dir)
+}
+
+// makeDisk writes a disk that reads as the machine's image.
+func (m *machine) makeDisk(rec *record) error {
+	f, err := os.OpenFile(filepath.Join(m.dir, diskFile), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, fileMode)
+	if err != nil {
 		return err
 	}
-	disk := filepath.Join(m.dir, diskFile)
-	if err := os.WriteFile(disk, nil, fileMode); err != nil {
-		return err
-	}
-	if err := os.Chown(disk, jail.Nobody, jail.Nobody); err != nil {
-		return err
-	}
-	spec := m.jail(m.tools.Image, "create", "-q", "-f", "qcow2", "-F", string(rec.Format), "-b", "../"+imagesDir+"/"+digestName(rec.Image), m.diskInJail(), strconv.FormatInt(rec.DiskBytes, 10))
-	spec.Binds = m.binds(rec)
-	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
-	defer cancel()
-	_, err := runTool(ctx, spec)
-	return err
+	err = qcow2.WriteOverlay(f, "../"+imagesDir+"/"+digestName(rec.Image), string(rec.Format), rec.DiskBytes)
+	return errors.Join(err, f.Chown(jail.Nobody, jail.Nobody), f.Sync(), f.Close())
 }
 
 // inJail is where a jail has what belongs to machines: the disk's name for its image is good there and here.
@@ -244,6 +245,9 @@ func (m *machine) recover(ctx context.Context) error {
 	defer release()
 	rec, _ := m.now()
 	if !rec.Made { // whoever asked for it has had no answer, and asks again
+		if err := m.cfg.Groups.Remove(ctx, string(m.id)); err != nil { // one that was arriving has a QEMU
+			return err
+		}
 		return m.forget()
 	}
 	if err := m.cfg.Room.Adjust(ctx, heldDisk(&rec)); err != nil {
@@ -289,6 +293,11 @@ func (m *machine) adopt(ctx context.Context, rec *record, r *run) error {
 	if rec.Network != nil {
 		if err := m.cfg.Networks.Adopt(ctx, *rec.Network, guestnet.Policy{AllowInternet: true}); err != nil {
 			m.log.WarnContext(ctx, "a virtual machine has no network any more", slog.String("vm_id", string(m.id)), slog.Any("err", err))
+		}
+	}
+	if rec.Status.State == sandbox.VMRunning && !rec.Moving && !m.hasMemory() { // it may have been departing
+		if err := r.resume(ctx); err != nil {
+			m.log.WarnContext(ctx, "a virtual machine may still stand still for a move", slog.String("vm_id", string(m.id)), slog.Any("err", err))
 		}
 	}
 	if err := errors.Join(m.recall(ctx, r), m.cfg.Room.Adjust(ctx, running(&rec.VM)), m.cfg.Groups.Put(string(m.id), r.client.PID(), groupSize(&rec.VM))); err != nil {

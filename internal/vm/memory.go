@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/qmp"
-	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 // memoryFile has all that a machine had in memory when it was turned off on its way to another node: its next start goes on from there, once. A machine that
@@ -33,10 +32,13 @@ func (m *machine) hasMemory() bool {
 	return err == nil
 }
 
+// continues reports whether the next QEMU is given a guest that ran before, from a file or from another node. It requires the turn.
+func (m *machine) continues() bool { return m.arriving != nil || m.hasMemory() }
+
 // putAway turns a machine off with all that it has in memory. One with which that does not work goes on. It requires the turn.
 func (m *machine) putAway(ctx context.Context, r *run, rec *record) error {
-	if rec.Ending != nil || rec.Status.State != sandbox.VMRunning {
-		return sandbox.Conflictf("virtual machine %s is %s: only one that runs, or is off, can be moved", rec.Name, rec.Status.State)
+	if err := checkRuns(rec, r); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
 	defer cancel()
@@ -67,6 +69,11 @@ func (m *machine) writeMemory(ctx context.Context, r *run) error {
 
 // takeMemory gives a QEMU that waits for it what the machine had in memory. That is gone then: the disk is about to be another one.
 func (m *machine) takeMemory(ctx context.Context, r *run) error {
+	if m.arriving != nil {
+		return r.side(m.arriving).Receive(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
+	defer cancel()
 	f, err := os.Open(m.memoryPath())
 	if err != nil {
 		return err
@@ -86,12 +93,7 @@ func (m *machine) goOn(ctx context.Context, r *run) error {
 	if r == nil {
 		return m.start(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
-	if err := r.client.Do(ctx, "cont", nil, nil); err != nil {
-		return err
-	}
-	return m.change(func(r *record) { r.Status = status(sandbox.VMRunning, "") })
+	return r.resume(ctx)
 }
 
 // recall has a QEMU go on that was about to be ended when an earlier process was: what was kept of its memory is past. It requires the turn.

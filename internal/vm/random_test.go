@@ -1,6 +1,7 @@
 package vm_test
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -71,8 +72,12 @@ type world struct {
 	random *rand.Rand
 	host   *host
 	ms     *vm.Machines
-	all    map[sandbox.VMID]*known
-	made   int
+	// other is the node to which machines are moved for a moment.
+	other *vm.Machines
+	all   map[sandbox.VMID]*known
+	made  int
+	// moveTime is how long the last whole move took.
+	moveTime time.Duration
 }
 
 // mostMachines is how many there are at most. Their room is never the limit.
@@ -87,7 +92,7 @@ func TestRandom(t *testing.T) {
 	}
 	t.Logf("-random.seed %d", seed)
 	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), host: newHost(t), all: map[sandbox.VMID]*known{}}
-	w.ms = w.host.open(t)
+	w.ms, w.other = w.host.open(t), newHost(t).open(t)
 	w.add()
 	begin, step := time.Now(), 0
 	for ; step < steps || time.Since(begin) < *randomFor; step++ {
@@ -121,7 +126,7 @@ func (w *world) step() string {
 		name string
 		do   func(*known)
 	}{
-		{"snapshot", w.snapshot}, {"rollback", w.rollback}, {"forget", w.forget}, {"grow", w.grow}, {"duplicate", w.duplicate}, {"remove", w.remove}, {"rename", w.rename},
+		{"snapshot", w.snapshot}, {"rollback", w.rollback}, {"forget", w.forget}, {"grow", w.grow}, {"duplicate", w.duplicate}, {"remove", w.remove}, {"rename", w.rename}, {"move", w.move},
 	}
 	thing := things[w.random.IntN(len(things))]
 	said := fmt.Sprintf("%s of %s, which was %s", thing.name, m.Name, m.state)
@@ -310,4 +315,32 @@ func (w *world) remove(m *known) {
 		w.t.Error(err)
 	}
 	delete(w.all, m.ID)
+}
+
+// move takes a machine that runs to another node and back. Every other move is cut at some moment, or decided against.
+func (w *world) move(m *known) {
+	if m.state != sandbox.VMRunning {
+		return
+	}
+	carry := func(ctx context.Context, from, to *vm.Machines) error {
+		putImage(w.t, to)
+		return <-route{from: from, to: to}.move(ctx, m.VM)
+	}
+	if w.random.IntN(2) == 0 {
+		ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(w.random.Int64N(int64(w.moveTime)+1)))
+		defer cancel()
+		_ = carry(ctx, w.ms, w.other) // it stays either way
+		decide(w.t, m.ID, w.ms, w.other)
+	} else {
+		for _, r := range []route{{from: w.ms, to: w.other}, {from: w.other, to: w.ms}} {
+			began := time.Now()
+			if err := carry(w.t.Context(), r.from, r.to); err != nil {
+				w.t.Error(err)
+				return
+			}
+			decide(w.t, m.ID, r.to, r.from)
+			w.moveTime = time.Since(began)
+		}
+	}
+	echo(w.t, w.ms, m.ID, fmt.Sprintf("<%d>", w.random.Uint32()))
 }

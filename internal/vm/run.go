@@ -50,8 +50,7 @@ type run struct {
 	left  sync.Once
 	// opened are the ports of the system inside that others reach.
 	opened sync.Map
-	// agent means that the agent inside has answered.
-	agent atomic.Bool
+	agent  presence
 	// viewers counts who has looked at the screen.
 	viewers atomic.Int64
 }
@@ -78,9 +77,6 @@ func groupSize(vm *sandbox.VM) sandbox.Resources {
 func (m *machine) start(ctx context.Context) error {
 	if _, err := m.Tools(); err != nil {
 		return err
-	}
-	if rec, _ := m.now(); rec.Moving {
-		return sandbox.Conflictf("virtual machine %s is being moved to another node: try again in a moment", rec.Name)
 	}
 	return m.turnOn(ctx)
 }
@@ -115,11 +111,7 @@ func (m *machine) turnOn(ctx context.Context) error {
 
 // launch starts the process, limits it, and only then has it run the machine.
 func (m *machine) launch(ctx context.Context, rec *record, at *guestnet.Attachment) (*run, error) {
-	patience, goesOn := answerTimeout, m.hasMemory()
-	if goesOn {
-		patience = memoryTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	from, to, err := os.Pipe()
 	if err != nil {
@@ -141,11 +133,13 @@ func (m *machine) launch(ctx context.Context, rec *record, at *guestnet.Attachme
 		r.process, r.says = process, says
 		err = m.cfg.Groups.Put(string(m.id), r.client.PID(), groupSize(&rec.VM))
 	}
-	if err == nil && goesOn {
+	if err == nil && m.continues() {
 		err = m.takeMemory(ctx, r)
 	}
 	if err == nil && !rec.Moving {
-		err = r.client.Do(ctx, "cont", nil, nil)
+		soon, cancel := context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+		err = r.client.Do(soon, "cont", nil, nil)
 	}
 	if err == nil {
 		return r, nil
@@ -177,7 +171,7 @@ func (m *machine) spawn(rec *record, at *guestnet.Attachment, output *os.File) (
 		sockets = append(sockets, f)
 	}
 	spec := m.jail(m.tools.QEMU, arguments(m.tools, rec, m.diskInJail())...)
-	if m.hasMemory() {
+	if m.continues() {
 		spec.Args = append(spec.Args, "-incoming", "defer")
 	}
 	held := heldDisk(rec).DiskBytes

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
@@ -109,6 +110,13 @@ func (ms *Machines) findTools(ctx context.Context) (*Tools, error) {
 		return nil, err
 	}
 	return t, durable.Write(filepath.Join(ms.cfg.Dir, toolsFile), raw, fileMode)
+}
+
+// major returns the first number of QEMU's version.
+func (t *Tools) major() int {
+	first, _, _ := strings.Cut(t.Version, ".")
+	n, _ := strconv.Atoi(first) // 0 for what is no number
+	return n
 }
 
 // holds reports whether what was found out about KVM can still be so.

@@ -82,8 +82,13 @@ func (vs *VMs) join(ctx context.Context, ref, what string) (io.ReadWriteCloser, 
 	if err != nil {
 		return nil, err
 	}
+	return vs.connect(ctx, &v, what, http.Header{})
+}
+
+// connect is join for the node that a record names.
+func (vs *VMs) connect(ctx context.Context, v *sandbox.VM, what string, head http.Header) (io.ReadWriteCloser, error) {
 	from, to := io.Pipe()
-	out, err := vs.request(ctx, v.Node, http.MethodPost, "/vms/"+string(v.ID)+"/"+what, from)
+	out, err := vs.requestWith(ctx, v.Node, "POST /vms/"+string(v.ID)+"/"+what, head, from)
 	if err != nil {
 		_ = to.Close() // nobody types
 		return nil, err

@@ -31,9 +31,9 @@ type node struct {
 	// answers means that it still does.
 	answers bool
 	accel   string
-	// movesRunning means that it lets machines go that run, and takes them.
-	movesRunning bool
-	machines     map[sandbox.VMID]found
+	// movesRunning means that it lets machines go that run, and takes them; movesLive that they run on meanwhile.
+	movesRunning, movesLive bool
+	machines                map[sandbox.VMID]found
 }
 
 // found is a machine as its node has it.
@@ -117,7 +117,7 @@ func (vs *VMs) silent(id sandbox.NodeID) {
 
 // take replaces what is known of a node's machines.
 func (vs *VMs) take(ctx context.Context, id sandbox.NodeID, resp *vmv1.FollowResponse) {
-	now := &node{answers: true, accel: resp.GetAccel(), movesRunning: resp.GetMovesRunning(), machines: make(map[sandbox.VMID]found, len(resp.GetMachines()))}
+	now := &node{answers: true, accel: resp.GetAccel(), movesRunning: resp.GetMovesRunning(), movesLive: resp.GetMovesLive(), machines: make(map[sandbox.VMID]found, len(resp.GetMachines()))}
 	for _, w := range resp.GetMachines() {
 		f := foundFromWire(id, w)
 		now.machines[f.vm.ID] = f

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/gen/vm/v1/vmv1connect"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/scheduler"
+	"github.com/cloister-dev/cloister/internal/vm/transit"
 	"github.com/cloister-dev/cloister/internal/wire"
 )
 
@@ -60,9 +61,38 @@ func (vs *VMs) copy(ctx context.Context, of *sandbox.VM, c *sandbox.VMCopy) erro
 	return errors.Join(done.Close(), from.Close())
 }
 
-// Move takes a machine to another node, with its disk and its snapshots. One that runs stands still meanwhile and then goes on with all that it has in memory. The
-// record decides who has it: until that names the new node, the machine belongs to the old one, and neither runs it on the way. What a crash leaves is
-// settled by settleAll.
+// carry gives the node of next a copy of a machine, after which neither runs it until it is settled.
+func (vs *VMs) carry(ctx context.Context, v, next *sandbox.VM) error {
+	c := &sandbox.VMCopy{VM: *next, Moving: true}
+	if !vs.movesLive(v, next.Node) {
+		return vs.copy(ctx, v, c)
+	}
+	says, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	from, err := vs.connect(ctx, v, "depart", http.Header{})
+	if err != nil {
+		return err
+	}
+	to, err := vs.connect(ctx, next, "arrive", http.Header{wire.CopyHeader: {string(says)}})
+	if err != nil {
+		return errors.Join(err, from.Close())
+	}
+	return transit.Join(ctx, from, to)
+}
+
+// movesLive reports whether a machine is on, and both nodes let it run while it moves.
+func (vs *VMs) movesLive(v *sandbox.VM, to sandbox.NodeID) bool {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	from, next := vs.nodes[v.Node], vs.nodes[to]
+	return from != nil && next != nil && from.movesLive && next.movesLive && !from.machines[v.ID].status.State.Off()
+}
+
+// Move takes a machine to another node, with its disk, its snapshots and, if it runs, its memory. The record decides who has it: until that names the new
+// node, the machine belongs to the old one, and neither runs it from the end of the copy until it has heard the decision. What a crash leaves is settled by
+// settleAll.
 // Errors: ErrNotFound, ErrConflict for one that runs and cannot go on there, ErrExhausted and ErrUnavailable where the node does not take it.
 func (vs *VMs) Move(ctx context.Context, ref, node string) (VM, error) {
 	v, err := vs.usable(ctx, ref)
@@ -91,7 +121,7 @@ func (vs *VMs) Move(ctx context.Context, ref, node string) (VM, error) {
 	next.Node, next.Credentials = ask.Only, nil
 	err = vs.send(ctx, next.Node, v.Image)
 	if err == nil {
-		err = vs.copy(ctx, &v, &sandbox.VMCopy{VM: next, Moving: true})
+		err = vs.carry(ctx, &v, &next)
 	}
 	if err == nil {
 		next, err = vs.cfg.Records.UpdateVM(ctx, v, func(now *sandbox.VM) error {
@@ -105,10 +135,11 @@ func (vs *VMs) Move(ctx context.Context, ref, node string) (VM, error) {
 	if err != nil {
 		return VM{}, fmt.Errorf("move virtual machine %s: %w", v.Name, err)
 	}
-	vs.note(ctx, "vm_moved", &next, "moved from node "+vs.cluster.Fleet.NameOf(v.Node)+" to "+vs.cluster.Fleet.NameOf(next.Node))
-	if err := errors.Join(vs.settle(ctx, next.Node, next.ID), vs.removeAt(ctx, v.Node, v.ID)); err != nil { // it is done soon
+	ctx = context.WithoutCancel(ctx)                                                                       // it stands still until its new node has heard
+	if err := errors.Join(vs.settle(ctx, next.Node, next.ID), vs.discard(ctx, v.Node, v.ID)); err != nil { // it is done soon
 		vs.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "a virtual machine was moved, and its nodes are still to hear of it", slog.String("vm_id", string(v.ID)), cluster.ErrAttr(err))
 	}
+	vs.note(ctx, "vm_moved", &next, "moved from node "+vs.cluster.Fleet.NameOf(v.Node)+" to "+vs.cluster.Fleet.NameOf(next.Node))
 	return vs.show(next), nil
 }
 
@@ -139,7 +170,7 @@ func (vs *VMs) agree(v *sandbox.VM, to sandbox.NodeID) error {
 func (vs *VMs) beginMove(id sandbox.VMID) (done func(), ok bool) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	if vs.moving[id] {
+	if vs.moving[id] || vs.settling == id {
 		return nil, false
 	}
 	vs.moving[id] = true
@@ -168,7 +199,11 @@ func (vs *VMs) settle(ctx context.Context, node sandbox.NodeID, id sandbox.VMID)
 
 // settleAll tells nodes that wait for it which machines are theirs. Of two copies the one goes that the record does not name.
 func (vs *VMs) settleAll(ctx context.Context) {
+	defer vs.beginSettle("")
 	for _, f := range vs.waiting() {
+		if !vs.beginSettle(f.vm.ID) {
+			continue
+		}
 		v, known := vs.cfg.Records.VMOf(f.vm.ID)
 		if !known || v.Removing {
 			continue // it can be recovered, or is being removed
@@ -179,13 +214,21 @@ func (vs *VMs) settleAll(ctx context.Context) {
 		case v.Node == f.vm.Node:
 			err = vs.settle(ctx, f.vm.Node, v.ID)
 		default:
-			err = vs.removeAt(ctx, f.vm.Node, v.ID)
-			vs.forgetAt(f.vm.Node, v.ID, err)
+			err = vs.discard(ctx, f.vm.Node, v.ID)
 		}
 		if err != nil {
 			vs.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "a node still waits to hear whether a virtual machine is its own", cluster.NodeAttr(f.vm.Node), slog.String("vm_id", string(f.vm.ID)), cluster.ErrAttr(err))
 		}
 	}
+}
+
+// beginSettle keeps moves of a machine from beginning, and reports whether none is under way: the decision about an earlier move would start a copy that
+// this one has stopped.
+func (vs *VMs) beginSettle(id sandbox.VMID) bool {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	vs.settling = id
+	return !vs.moving[id]
 }
 
 // waiting returns the copies whose move has ended, or broke off.
@@ -203,11 +246,13 @@ func (vs *VMs) waiting() []found {
 	return out
 }
 
-// forgetAt has a machine that was removed from a node in no list any more, before the node says so.
-func (vs *VMs) forgetAt(node sandbox.NodeID, id sandbox.VMID, err error) {
+// discard removes a node's copy of a machine, and has it in no list any more before the node says so.
+func (vs *VMs) discard(ctx context.Context, node sandbox.NodeID, id sandbox.VMID) error {
+	err := vs.removeAt(ctx, node, id)
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
 	if n := vs.nodes[node]; n != nil && err == nil {
 		delete(n.machines, id)
 	}
+	return err
 }

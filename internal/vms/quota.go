@@ -24,6 +24,9 @@ func (vs *VMs) within(ctx context.Context, v *sandbox.VM, reserve string, run fu
 // know tells the quotas what a machine holds: as a sandbox does that runs or, turned off, one that is paused. Each snapshot holds as much of the disk as the
 // machine does.
 func (vs *VMs) know(f *found) {
+	if f.moving { // it holds what it held, whatever its two copies do
+		return
+	}
 	state := sandbox.StateRunning
 	if f.status.State.Off() {
 		state = sandbox.StatePaused

@@ -63,6 +63,8 @@ type VMs struct {
 	making map[sandbox.VMID]bool
 	// moving is machines that a request moves to another node.
 	moving map[sandbox.VMID]bool
+	// settling is the machine whose node is just being told how an earlier move has ended.
+	settling sandbox.VMID
 }
 
 // New returns the machines of a cluster.
@@ -153,10 +155,19 @@ func (vs *VMs) usable(ctx context.Context, ref string) (sandbox.VM, error) {
 	return v, nil
 }
 
+// resident is usable for what changes a machine, which a move would lose or keep waiting.
+func (vs *VMs) resident(ctx context.Context, ref string) (sandbox.VM, error) {
+	v, err := vs.usable(ctx, ref)
+	if err == nil && vs.isMoving(v.ID) {
+		err = sandbox.Conflictf("virtual machine %s is being moved to another node: try again once it is there", v.Name)
+	}
+	return v, err
+}
+
 // Do does something with a machine and returns what it does then; what takes time goes on afterwards. grace is what the system inside gets for turning
 // itself off. Errors: ErrNotFound, ErrConflict for what does not fit its state, ErrExhausted where its node has no room, ErrUnavailable while that is silent.
 func (vs *VMs) Do(ctx context.Context, ref string, action sandbox.VMAction, grace time.Duration) (VM, error) {
-	v, err := vs.usable(ctx, ref)
+	v, err := vs.resident(ctx, ref)
 	if err != nil {
 		return VM{}, err
 	}
@@ -199,7 +210,7 @@ func set[T any](to, from *T) {
 
 // Update changes a machine's record, and tells its node. Errors: ErrNotFound, ErrInvalid, ErrConflict for a name that is taken.
 func (vs *VMs) Update(ctx context.Context, ref string, c Change) (VM, error) {
-	v, err := vs.usable(ctx, ref)
+	v, err := vs.resident(ctx, ref)
 	if err != nil {
 		return VM{}, err
 	}
@@ -249,7 +260,7 @@ func (vs *VMs) Update(ctx context.Context, ref string, c Change) (VM, error) {
 // Snapshot keeps what is on the disk of a machine that is off, brings it back, or removes it, as action says: create, rollback or remove.
 // Errors: ErrNotFound, ErrInvalid, ErrConflict while it is on, ErrExhausted.
 func (vs *VMs) Snapshot(ctx context.Context, ref, name, action string) (VM, error) {
-	v, err := vs.usable(ctx, ref)
+	v, err := vs.resident(ctx, ref)
 	if err == nil {
 		err = sandbox.CheckVMSnapshotName(name)
 	}

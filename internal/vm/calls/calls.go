@@ -112,7 +112,7 @@ func (s *Service) Follow(ctx context.Context, req *vmv1.FollowRequest) (*vmv1.Fo
 	defer cancel()
 	s.machines.Changed(wait, req.GetRevision())
 	all, revision := s.machines.List()
-	out := &vmv1.FollowResponse{Revision: revision, MovesRunning: true}
+	out := &vmv1.FollowResponse{Revision: revision, MovesRunning: true, MovesLive: true}
 	for i := range all {
 		out.Machines = append(out.Machines, toWire(&all[i]))
 	}
@@ -144,6 +144,8 @@ func (s *Service) Files(may func(context.Context) bool) http.Handler {
 	serve("POST /vms/{id}/screen", s.screen)
 	serve("POST /vms/{id}/export", s.export)
 	serve("POST /vms/{id}/import", s.receive)
+	serve("POST /vms/{id}/depart", s.depart)
+	serve("POST /vms/{id}/arrive", s.arrive)
 	serve("POST /vms/{id}/screenshot", s.screenshot) // GET would clash with images
 	serve("POST /vms/{id}/ports/{port}", s.port)
 	return mux

@@ -1,12 +1,15 @@
 package calls
 
 import (
+	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/vm"
+	"github.com/cloister-dev/cloister/internal/vm/transit"
 	"github.com/cloister-dev/cloister/internal/wire"
 )
 
@@ -21,13 +24,47 @@ func (s *Service) export(w http.ResponseWriter, r *http.Request) error {
 
 // receive takes what export has written on another node, or on this one.
 func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
-	var c sandbox.VMCopy
-	if err := json.Unmarshal([]byte(r.Header.Get(wire.CopyHeader)), &c); err != nil || string(c.VM.ID) != r.PathValue("id") {
-		return sandbox.Invalidf("header %s says of no machine what it is to be: %v", wire.CopyHeader, err)
+	c, err := copyOf(r)
+	if err != nil {
+		return err
 	}
 	if _, err := s.machines.Import(r.Context(), &c, r.Body); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+func copyOf(r *http.Request) (sandbox.VMCopy, error) {
+	var c sandbox.VMCopy
+	if err := json.Unmarshal([]byte(r.Header.Get(wire.CopyHeader)), &c); err != nil || string(c.VM.ID) != r.PathValue("id") {
+		return c, sandbox.Invalidf("header %s says of no machine what it is to be: %v", wire.CopyHeader, err)
+	}
+	return c, nil
+}
+
+func (s *Service) depart(w http.ResponseWriter, r *http.Request) error {
+	id := sandbox.VMID(r.PathValue("id"))
+	return s.moveLive(w, r, func(ctx context.Context, to transit.Streams) error { return s.machines.Depart(ctx, id, to) })
+}
+
+func (s *Service) arrive(w http.ResponseWriter, r *http.Request) error {
+	c, err := copyOf(r)
+	if err != nil {
+		return err
+	}
+	return s.moveLive(w, r, func(ctx context.Context, from transit.Streams) error { return s.machines.Arrive(ctx, &c.VM, from) })
+}
+
+// moveLive does this node's part of a live move over the request's body and the answer.
+func (s *Service) moveLive(w http.ResponseWriter, r *http.Request, part func(context.Context, transit.Streams) error) error {
+	if err := s.machines.Await(r.Context()); err != nil {
+		return err
+	}
+	own, other := net.Pipe()
+	done := make(chan error)
+	go func() { done <- transit.Serve(r.Context(), own, part) }()
+	join(w, r, other)
+	<-done // the server has heard the outcome, or has left
 	return nil
 }

@@ -64,27 +64,27 @@ func (s *Spec) command() []string {
 
 // Start starts the program.
 func Start(s *Spec) (*os.Process, error) {
-	type started struct {
-		process *os.Process
-		err     error
+	var p *os.Process
+	if err := onOwnThread(func() (err error) { p, err = s.start(); return err }); err != nil {
+		return nil, fmt.Errorf("start %s: %w", filepath.Base(s.Program), err)
 	}
-	back := make(chan started)
+	return p, nil
+}
+
+// onOwnThread calls do on a thread that ends afterwards.
+func onOwnThread(do func() error) error {
+	back := make(chan error)
 	go func() {
 		runtime.LockOSThread() // and never unlocked: the thread ends, since no other goroutine may be in there
 		if unix.Gettid() == unix.Getpid() {
-			p, err := Start(s) // this goroutine keeps the main thread, by which others know the process
+			err := onOwnThread(do) // this goroutine keeps the main thread, by which others know the process
 			runtime.UnlockOSThread()
-			back <- started{p, err}
+			back <- err
 			return
 		}
-		p, err := s.start()
-		if err != nil {
-			err = fmt.Errorf("start %s: %w", filepath.Base(s.Program), err)
-		}
-		back <- started{p, err}
+		back <- do()
 	}()
-	r := <-back
-	return r.process, r.err
+	return <-back
 }
 
 // start changes this thread for good.

@@ -1,5 +1,6 @@
 # A system for tests, as large as a boot sector. It counts its starts in the disk's second sector, prints "start N" on the serial line, says back what is
-# typed there, and turns the machine off when its button is pressed, or when "q" is typed. "w" writes a sector, each time a megabyte further on. guest.bin is made of it by:
+# typed there, and turns the machine off when its button is pressed, or when "q" is typed. "w" writes a sector, each time a megabyte further on.
+# At each tick it counts on in 96 pages, and prints "!" and turns the machine off where one has lost count. guest.bin is made of it by:
 #   as --64 guest.asm -o guest.o && ld -Ttext 0x7c00 --oformat binary guest.o -o guest.bin
 .code16
 .globl _start
@@ -35,7 +36,23 @@ _start:
 	call put
 	movb $10, %al
 	call put
+	xorw %di, %di
 wait:
+	movw $0x1000, %cx
+5:	movw %cx, %fs
+	testw %di, %di
+	jz 6f
+	cmpw %di, %fs:0
+	je 6f
+	movb $'!', %al
+	call put
+	jmp off
+6:	leaw 1(%di), %ax
+	movw %ax, %fs:0
+	incb %ch
+	cmpb $0x70, %ch
+	jne 5b
+	incw %di
 	movw $0x600, %dx
 	inw %dx, %ax
 	testb $1, %ah

@@ -931,7 +931,9 @@ type FollowResponse struct {
 	// Why the node takes no machines; empty where it does.
 	Lacks string `protobuf:"bytes,4,opt,name=lacks,proto3" json:"lacks,omitempty"`
 	// It lets machines go that run, and has such ones go on. Those of earlier versions do not.
-	MovesRunning  bool `protobuf:"varint,5,opt,name=moves_running,json=movesRunning,proto3" json:"moves_running,omitempty"`
+	MovesRunning bool `protobuf:"varint,5,opt,name=moves_running,json=movesRunning,proto3" json:"moves_running,omitempty"`
+	// Machines run on while they depart from it or arrive at it. With a node of an earlier version they stand still during the whole move.
+	MovesLive     bool `protobuf:"varint,6,opt,name=moves_live,json=movesLive,proto3" json:"moves_live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -997,6 +999,13 @@ func (x *FollowResponse) GetLacks() string {
 func (x *FollowResponse) GetMovesRunning() bool {
 	if x != nil {
 		return x.MovesRunning
+	}
+	return false
+}
+
+func (x *FollowResponse) GetMovesLive() bool {
+	if x != nil {
+		return x.MovesLive
 	}
 	return false
 }
@@ -1072,13 +1081,15 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"Z\n" +
 	"\rFollowRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12-\n" +
-	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xa9\x01\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xc8\x01\n" +
 	"\x0eFollowResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12*\n" +
 	"\bmachines\x18\x02 \x03(\v2\x0e.vm.v1.MachineR\bmachines\x12\x14\n" +
 	"\x05accel\x18\x03 \x01(\tR\x05accel\x12\x14\n" +
 	"\x05lacks\x18\x04 \x01(\tR\x05lacks\x12#\n" +
-	"\rmoves_running\x18\x05 \x01(\bR\fmovesRunning2\x84\x03\n" +
+	"\rmoves_running\x18\x05 \x01(\bR\fmovesRunning\x12\x1d\n" +
+	"\n" +
+	"moves_live\x18\x06 \x01(\bR\tmovesLive2\x84\x03\n" +
 	"\x0eMachineService\x12A\n" +
 	"\n" +
 	"PutMachine\x12\x18.vm.v1.PutMachineRequest\x1a\x19.vm.v1.PutMachineResponse\x12J\n" +
