@@ -60,6 +60,6 @@ func TestSandboxInMachine(t *testing.T) {
 		run("", "template", "build", dir, "--name", "app", "--from-template", "base", "--engine", engine,
 			"--start-cmd", "echo $$ >/tmp/pid; exec sleep 9999", "--ready-cmd", "test -s /tmp/pid")
 	}
-	id = run("", "sandbox", "create", "app", "--timeout", "1h")
+	id = run("", "sandbox", "create", "--template", "app", "--timeout", "1h")
 	run("cloud-amd64 sleep "+id, "sandbox", "exec", id, "echo $(uname -r) $(cat /proc/$(cat /tmp/pid)/comm) $(hostname)")
 }

@@ -3,6 +3,7 @@
 package hosts_test
 
 import (
+	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -38,7 +39,7 @@ func TestDebianImage(t *testing.T) {
 	run("vm", "create", "web", "--image", "debian", "--cpus", "2", "--memory", "512MiB", "--disk", "6GiB", "--user", "ada", "--ssh-key", key+".pub")
 	eventually(t, patience, func() error {
 		if out, code := inside("true"); code != 0 {
-			return errNotYet(out)
+			return errors.New(out)
 		}
 		return nil
 	})
