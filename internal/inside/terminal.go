@@ -3,6 +3,8 @@ package inside
 import (
 	"context"
 	"errors"
+	"sync"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/gen/envd/process"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -25,6 +27,7 @@ type Terminal struct {
 
 	guest  *Guest
 	events events
+	settle func() // takes back the extra row of Attach, once
 }
 
 // events is the stream of what a process does.
@@ -57,11 +60,19 @@ func (g *Guest) Attach(ctx context.Context, pid uint32, size Size) (*Terminal, e
 	if err != nil {
 		return nil, err
 	}
-	// Programs draw anew when the size changes, and only then.
-	_ = t.Resize(ctx, Size{Columns: size.Columns, Rows: size.Rows + 1}) // one that has just ended draws nothing
-	_ = t.Resize(ctx, size)                                             // as above
+	// Programs draw anew when the size changes, and only then. One that looks late would miss a change that is taken back at once.
+	_ = t.resize(ctx, Size{Columns: size.Columns, Rows: size.Rows + 1}) // one that has just ended draws nothing
+	t.settle = sync.OnceFunc(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drawWait)
+		defer cancel()
+		_ = t.resize(ctx, size) // as above
+	})
+	time.AfterFunc(drawWait, t.settle)
 	return t, nil
 }
+
+// drawWait is how long a terminal that somebody has come back to keeps its extra row where nothing is drawn or typed.
+const drawWait = 5 * time.Second
 
 func byPID(pid uint32) *process.ProcessSelector {
 	return &process.ProcessSelector{Selector: &process.ProcessSelector_Pid{Pid: pid}}
@@ -71,7 +82,7 @@ func byPID(pid uint32) *process.ProcessSelector {
 func (g *Guest) terminal(e events, size Size) (*Terminal, error) {
 	for e.Receive() {
 		if begun := e.event().GetStart(); begun != nil {
-			return &Terminal{Process: begun.GetPid(), Size: size, guest: g, events: e}, nil
+			return &Terminal{Process: begun.GetPid(), Size: size, guest: g, events: e, settle: func() {}}, nil
 		}
 	}
 	err := e.Err()
@@ -95,6 +106,7 @@ func (t *Terminal) Next() ([]byte, error) {
 			return nil, &ExitError{Code: end.GetExitCode()}
 		}
 		if data := e.GetData(); data != nil {
+			t.settle()
 			return append(append(data.GetPty(), data.GetStdout()...), data.GetStderr()...), nil
 		}
 	}
@@ -105,6 +117,7 @@ var errGone = errors.New("the terminal is not reached any more")
 
 // Type gives the process what is typed.
 func (t *Terminal) Type(ctx context.Context, data []byte) error {
+	t.settle()
 	return t.guest.Type(ctx, t.Process, data)
 }
 
@@ -118,6 +131,11 @@ func (g *Guest) Type(ctx context.Context, pid uint32, data []byte) error {
 
 // Resize tells the process of another size.
 func (t *Terminal) Resize(ctx context.Context, size Size) error {
+	t.settle()
+	return t.resize(ctx, size)
+}
+
+func (t *Terminal) resize(ctx context.Context, size Size) error {
 	_, err := t.guest.process.Update(ctx, &process.UpdateRequest{Process: byPID(t.Process), Pty: size.pty()})
 	return err
 }
@@ -129,4 +147,7 @@ func (t *Terminal) End(ctx context.Context) error {
 }
 
 // Close looks away; the process goes on.
-func (t *Terminal) Close() { _ = t.events.Close() } // there is nothing more to know
+func (t *Terminal) Close() {
+	t.settle()
+	_ = t.events.Close() // there is nothing more to know
+}
