@@ -399,6 +399,21 @@ func TestClaimSaysWhatIsNew(t *testing.T) {
 	})
 }
 
+// TestWarmSandboxThatFailsKeepsNoConnection leaves it to the bubble to find who still serves one.
+func TestWarmSandboxThatFailsKeepsNoConnection(t *testing.T) {
+	bubble(t, func(m *machine) {
+		m.onGuest(func(_ sandbox.ID, r *http.Request) (int, string) {
+			if r.URL.Path == "/init" {
+				return http.StatusInternalServerError, "no"
+			}
+			return 0, ""
+		})
+		if _, err := m.boot().pools.makeWarm(m.t.Context(), poolKey{Digest: digestOf("one"), Size: small()}); err == nil {
+			m.t.Error("a sandbox whose agent refuses its settings is warm")
+		}
+	})
+}
+
 // instancesWarm returns the warm sandboxes.
 func (n *node) instancesWarm() (ids []sandbox.ID) {
 	for _, in := range n.instances() {

@@ -131,6 +131,7 @@ func (ps *pools) warmUp(ctx context.Context, in *instance) error {
 	return ps.guests.start(ctx, in, true, func(ctx context.Context, g *guestConn) error {
 		r := in.record()
 		if err := ps.guests.introduce(ctx, in, g, ps.Template(keyOf(&r))); err != nil {
+			g.close()
 			return err
 		}
 		in.keepGuest(g)
