@@ -77,7 +77,8 @@ func New(cfg Config, d Deps) (*Agent, error) {
 func assemble(cfg Config, d *Deps) *Agent {
 	rg := &registry{
 		cfg: cfg, node: d.Journal.NodeID(), log: d.Logger, metrics: newMetrics(), journal: d.Journal, images: d.Images, saves: d.Snapshots,
-		clock: newClock(cfg.SinceBoot), crew: newCrew(), wake: make(chan struct{}, 1), all: map[sandbox.ID]*instance{}, byKey: map[string]*flight{},
+		clock: newClock(cfg.SinceBoot), crew: newCrew(), wake: make(chan struct{}, 1),
+		all: map[sandbox.ID]*instance{}, current: map[sandbox.ID]*instance{}, byKey: map[string]*flight{},
 	}
 	a := &Agent{registry: rg, networks: d.Network, used: &meter{dir: cfg.ScratchDir}}
 	a.Keeper = volume.New(volume.Config{

@@ -28,6 +28,9 @@ type registry struct {
 	mu    sync.RWMutex
 	all   map[sandbox.ID]*instance
 	byKey map[string]*flight
+	// Each of all is either current, or past: ended, in the order of that. Past ones that are forgotten are taken out later.
+	current map[sandbox.ID]*instance
+	past    []endedInstance
 }
 
 // get returns the instance with the id.
@@ -66,7 +69,7 @@ func (rg *registry) instances() []*instance {
 func (rg *registry) add(in *instance) {
 	rg.mu.Lock()
 	defer rg.mu.Unlock()
-	rg.all[in.id] = in
+	rg.all[in.id], rg.current[in.id] = in, in
 }
 
 // drop forgets an instance.
@@ -75,6 +78,7 @@ func (rg *registry) drop(in *instance) {
 	rg.mu.Lock()
 	defer rg.mu.Unlock()
 	delete(rg.all, in.id)
+	delete(rg.current, in.id)
 	if f, ok := rg.byKey[key]; ok && f.in == in {
 		delete(rg.byKey, key)
 	}

@@ -55,11 +55,7 @@ func (a *Agent) observe(at time.Time) *agenda.State {
 		WarmMin:    c.WarmMin, WarmMax: c.WarmMax, WarmKeep: c.WarmKeep, WarmIdle: c.WarmIdle, Retention: c.Retention,
 	}
 	s.Garbage = a.artifacts.observeGarbage()
-	all := a.instances()
-	s.Sandboxes = make([]agenda.SandboxState, 0, len(all))
-	for _, in := range all {
-		s.Sandboxes = append(s.Sandboxes, in.observe(c.IdleCPUPercent))
-	}
+	s.Sandboxes = a.observeSandboxes(at)
 	s.Pools, s.Parking = a.pools.Observe(), a.guests.lots.State()
 	if len(s.Pools) > 0 || s.Parking.All > 0 || slices.ContainsFunc(s.Sandboxes, func(b agenda.SandboxState) bool { return b.Stands }) {
 		s.Pressure = a.pressure.Now(at, c.MemoryPressure)
