@@ -60,7 +60,7 @@ func (e *Engine) end(ctx context.Context, g *guest) error {
 // last the directory by which it is found. Nothing to remove is no error.
 func (e *Engine) clear(ctx context.Context, id sandbox.ID) error {
 	bundle := e.bundle(id)
-	pids := e.cgroups.pids(id)
+	pids := append(e.cgroups.pids(id), notedServers(bundle)...)
 	if _, err := os.Stat(filepath.Join(bundle, recordFile)); errors.Is(err, os.ErrNotExist) {
 		if _, err := os.Stat(bundle); err == nil { // it was not started completely: nobody noted its process
 			pids = append(pids, findSentries(bundle)...)

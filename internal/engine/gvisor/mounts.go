@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -97,9 +98,43 @@ func (e *Engine) serveMounts(id sandbox.ID, list []engine.Mount) (out dirServer,
 	out.ready = ready
 	go func() {
 		defer r.Close() // the process has its own
-		ready <- e.starter.serve(r)
+		pid, err := e.starter.serve(r)
+		if err == nil {
+			err = noteServer(e.bundle(id), pid)
+		}
+		ready <- err
 	}()
 	return out, nil
+}
+
+// serverNote names a file in a guest's directory after a process that serves it directories, and when that began. Such a process joins the guest's
+// control group only after a while, and holds the guest's locks until it has ended.
+const serverNote = "server-%d-%d"
+
+func noteServer(bundle string, pid int) error {
+	p, err := openProcess(pid, 0)
+	if err != nil {
+		return nil //nolint:nilerr // it has ended with its guest, which says why
+	}
+	defer p.Close()
+	return os.WriteFile(filepath.Join(bundle, fmt.Sprintf(serverNote, pid, p.Start)), nil, fileMode)
+}
+
+// notedServers returns the processes that still serve a guest directories.
+func notedServers(bundle string) (pids []int) {
+	entries, _ := os.ReadDir(bundle) // without a directory there are none
+	for _, entry := range entries {
+		var pid int
+		var start uint64
+		if _, err := fmt.Sscanf(entry.Name(), serverNote, &pid, &start); err != nil || start == 0 {
+			continue
+		}
+		if p, err := openProcess(pid, start); err == nil {
+			p.Close()
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // Mount gives a guest that runs one more directory. See engine.Mounter.

@@ -64,6 +64,7 @@ type startAnswer struct {
 	Serve   bool             `json:"serve,omitempty"`
 	Sandbox *runsc.Sandbox   `json:"sandbox,omitempty"`
 	Status  *unix.WaitStatus `json:"status,omitempty"`
+	Server  int              `json:"server,omitempty"` // the process that serves directories
 	Err     string           `json:"err,omitempty"`
 }
 
@@ -91,19 +92,25 @@ func (s *starter) create(conf *config.Config, args *runsc.Args, serve func(sock 
 }
 
 // serve has a process serve directories over sockets.
-func (s *starter) serve(r *mounts.Request) error {
+func (s *starter) serve(r *mounts.Request) (pid int, err error) {
 	return s.do(&startRequest{Dirs: r.Dirs}, slices.Concat(r.Socks, r.Tasks)...)
 }
 
 // keep has so many processes wait for directories.
-func (s *starter) keep(n int) error { return s.do(&startRequest{Keep: &n}) }
-
-func (s *starter) do(req *startRequest, files ...*os.File) error {
-	a, err := s.ask(req, nil, files...)
-	if err == nil && a.Err != "" {
-		err = errors.New(a.Err)
-	}
+func (s *starter) keep(n int) error {
+	_, err := s.do(&startRequest{Keep: &n})
 	return err
+}
+
+func (s *starter) do(req *startRequest, files ...*os.File) (server int, err error) {
+	a, err := s.ask(req, nil, files...)
+	if err != nil {
+		return 0, err
+	}
+	if a.Err != "" {
+		return 0, errors.New(a.Err)
+	}
+	return a.Server, nil
 }
 
 // status returns how a sentry has ended that this starter made, and lets go of what is left of it.

@@ -80,10 +80,11 @@ func (c *startCall) answer(files []*os.File) *startAnswer {
 		return &startAnswer{Status: c.sentries.take(c.Ended)}
 	}
 	if c.Keep != nil || len(c.Dirs) > 0 {
-		if err := c.serveDirs(files); err != nil {
+		pid, err := c.serveDirs(files)
+		if err != nil {
 			return &startAnswer{Err: err.Error()}
 		}
-		return &startAnswer{}
+		return &startAnswer{Server: pid}
 	}
 	starts.Store(c.Bundle, c)
 	defer starts.Delete(c.Bundle)
@@ -166,14 +167,16 @@ func (c *children) reap() {
 }
 
 // serveDirs has the request's directories served, or processes wait for some.
-func (c *startCall) serveDirs(files []*os.File) error {
+func (c *startCall) serveDirs(files []*os.File) (pid int, err error) {
 	if c.Keep != nil {
-		return c.servers.Keep(*c.Keep)
+		return 0, c.servers.Keep(*c.Keep)
 	}
 	if len(files) < len(c.Dirs) {
-		return fmt.Errorf("%d sockets for %d directories", len(files), len(c.Dirs))
+		return 0, fmt.Errorf("%d sockets for %d directories", len(files), len(c.Dirs))
 	}
-	return c.servers.Serve(&mounts.Request{Dirs: c.Dirs, Socks: files[:len(c.Dirs)], Tasks: files[len(c.Dirs):]})
+	r := &mounts.Request{Dirs: c.Dirs, Socks: files[:len(c.Dirs)], Tasks: files[len(c.Dirs):]}
+	err = c.servers.Serve(r)
+	return r.PID, err
 }
 
 func (r *startRequest) create(files []*os.File) (*runsc.Sandbox, error) {

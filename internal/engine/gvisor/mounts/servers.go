@@ -23,6 +23,8 @@ type Request struct {
 	Dirs []Dir
 	// Socks are the server's ends, one for each directory. Tasks are lists of control groups, in which the process enters itself.
 	Socks, Tasks []*os.File
+	// PID is set to the process that serves them.
+	PID int
 }
 
 // Close closes the request's files.
@@ -188,6 +190,7 @@ const maxSaid = 1 << 10
 // order has the process serve, and hangs up. Errors: ENOSYS where directories cannot be handed over.
 func (s *server) order(r *Request, born bool) (err error) {
 	defer s.leave()
+	r.PID = s.proc.Pid
 	if !born {
 		trees, err := openTrees(r.Dirs)
 		if err != nil {
