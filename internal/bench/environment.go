@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -61,10 +62,19 @@ type processGroup []int
 // pss is the proportional memory of the group in bytes; processes that have ended count nothing.
 func (g processGroup) pss() int64 {
 	var sum int64
-	for _, pid := range g {
-		sum += procField(pid, "smaps_rollup", "Pss:")
+	for i, pid := range g {
+		if !slices.ContainsFunc(g[:i], func(counted int) bool { return shareMemory(counted, pid) }) {
+			sum += procField(pid, "smaps_rollup", "Pss:")
+		}
 	}
 	return sum
+}
+
+// shareMemory reports whether two processes have one address space, of which the kernel shows each the whole; false where it cannot tell.
+func shareMemory(a, b int) bool {
+	const addressSpace = 1 // KCMP_VM
+	order, _, errno := unix.Syscall(unix.SYS_KCMP, uintptr(a), uintptr(b), addressSpace)
+	return errno == 0 && order == 0
 }
 
 // cpuTime is the processor time that the group's threads have used, to the nanosecond.
