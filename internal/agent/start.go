@@ -132,7 +132,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	}
 	spec.ID, spec.RootFS, spec.ScratchDir, spec.NetNS, spec.Hostname = in.id, path, gs.cfg.ScratchDir, att.NetNS, string(in.id)
 	spec.Args, spec.Env = gs.cfg.GuestArgs, []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
-	spec.Limits, spec.Engine, spec.Owner = r.Resources, r.Engine, r.Project.String()
+	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	if spec.Mounts, err = gs.mountsOf(ctx, r.Volumes); err != nil {
 		return err
 	}

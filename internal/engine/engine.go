@@ -151,6 +151,9 @@ type Spec struct {
 	Args []string
 	// Env is the first process's environment, as KEY=value.
 	Env []string
+	// Listens says that the first process is a server. An engine that can tell returns from Start when it listens, or after a short time, which
+	// spares the caller most of its tries.
+	Listens bool
 	// Limits are enforced, and are what the guest sees as the size of its machine. With a Checkpoint of memory they must
 	// be those that it was made with.
 	Limits sandbox.Resources

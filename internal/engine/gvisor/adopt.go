@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/control/client"
+	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
 	"gvisor.dev/gvisor/runsc/config"
 
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -84,6 +85,8 @@ func (s *starting) adopt(ctx context.Context, p *parked) error {
 	}
 	err = s.killable(ctx, func() error {
 		o := &orders{ID: string(id), Spec: s.oci, Mounts: s.mountConfs(), MemoryBytes: limits.MemoryBytes, GroupBytes: group}
+		pages, inFile := s.from.Files[checkpointfiles.PagesFileName]
+		o.FewPages = inFile && pages.Bytes <= fewPages
 		return order(p.orders, o, append([]*os.File{image, disk}, s.dirs.ends...)...)
 	})
 	if err != nil {

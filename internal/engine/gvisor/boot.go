@@ -32,6 +32,7 @@ import (
 	"gvisor.dev/gvisor/runsc/starttime"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
 
 // bootCommand is gVisor's boot command: it makes a guest's kernel and runs the guest. Unlike gVisor's it gives up its rights where it is: executing
@@ -41,6 +42,8 @@ type bootCommand struct {
 	sentrycmd.Boot     // its name and its flags
 	orders         int // -1 for a sentry that was made for its guest
 	title          title
+	garbage        tuning.Collector
+	first          *tuning.FirstProcess
 }
 
 // exitFailed is the code of a sentry that could not do its work: gVisor's, and none of a guest's first process.
@@ -87,18 +90,11 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 		return err
 	}
 	l.PreSeccompCallback = needNoProc
-	if err := tellReady(number(f, "start-sync-fd")); err != nil {
+	if err := b.awaitStart(l, args, number(f, "start-sync-fd")); err != nil {
 		return err
 	}
-	if b.orders >= 0 {
-		p := placeholder{spec: args.Spec, image: args.GoferFDs[0], disk: args.GoferFilestoreFDs[0]}
-		o, err := p.await(b.orders, l)
-		if err != nil {
-			return err
-		}
-		b.title.rename(f.Arg(0), o.ID)
-	}
-	l.WaitForStartSignal()
+	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
+	(*controlServer.of(l)).Register(b.first)
 	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
 	shared := map[string]bool{}
 	for _, hint := range (*mountHints.of(l)).Mounts {
@@ -113,6 +109,39 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 		return fmt.Errorf("run the guest: %w", err)
 	}
 	*exit = unix.WaitStatus(l.WaitExit())
+	return nil
+}
+
+// awaitStart says that the sentry is ready, and waits until its guest is to run. A parked one gets its orders in between.
+func (b *bootCommand) awaitStart(l *runscboot.Loader, args *runscboot.Args, ready int) error {
+	parked := b.orders >= 0
+	if parked {
+		if err := tuning.Ahead((*guestKernel.of(l)).Platform); err != nil {
+			return err
+		}
+		if err := rehearseOrders(); err != nil {
+			return err
+		}
+	}
+	if err := tellReady(ready); err != nil {
+		return err
+	}
+	if parked {
+		p := placeholder{spec: args.Spec, image: args.GoferFDs[0], disk: args.GoferFilestoreFDs[0]}
+		o, err := p.await(b.orders, l)
+		if err != nil {
+			return err
+		}
+		b.garbage.PutOff() // the time that it had for that may be over
+		b.title.rename(args.ID, o.ID)
+		if o.FewPages {
+			defer tuning.HoldProcessors()()
+		}
+		if err := confirm(b.orders); err != nil {
+			return err
+		}
+	}
+	l.WaitForStartSignal()
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package gvisor
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -29,6 +30,19 @@ type orders struct {
 	// MemoryBytes and GroupBytes are as in boot.
 	MemoryBytes int64 `json:"memory_bytes"`
 	GroupBytes  int64 `json:"group_bytes"`
+	// FewPages says that the guest goes on from a checkpoint in files, with at most fewPages bytes of memory and disk.
+	FewPages bool `json:"few_pages"`
+}
+
+const fewPages = 32 << 20
+
+// rehearseOrders has the decoder learn the types of what a start sends, which takes longer than to decode it.
+func rehearseOrders() error {
+	var errs []error
+	for _, v := range []any{&orders{}, &runscboot.CreateLinksAndRoutesArgs{}, &runscboot.RestoreOpts{}} {
+		errs = append(errs, json.Unmarshal([]byte("{}"), v))
+	}
+	return errors.Join(errs...)
 }
 
 // title is the command line that others see of this process: the memory that the kernel has put it into.
@@ -56,7 +70,6 @@ func (p *placeholder) await(sock int, l *runscboot.Loader) (*orders, error) {
 	if errors.Is(err, io.EOF) {
 		unix.Exit(0)
 	}
-	collectLater() // the time that it has for that is over
 	if err != nil {
 		return nil, fmt.Errorf("read orders: %w", err)
 	}
@@ -77,13 +90,15 @@ func (p *placeholder) await(sock int, l *runscboot.Loader) (*orders, error) {
 		files := mountFiles.of(l)
 		*files = append(*files, fd.New(to))
 	}
-	if err := p.become(l, &o); err != nil {
-		return nil, err
-	}
+	return &o, p.become(l, &o)
+}
+
+// confirm answers the orders, after which the start may come.
+func confirm(sock int) error {
 	if _, err := unix.Write(sock, []byte{0}); err != nil {
-		return nil, fmt.Errorf("answer: %w", err)
+		return fmt.Errorf("answer: %w", err)
 	}
-	return &o, unix.Close(sock)
+	return unix.Close(sock)
 }
 
 // become puts what the orders say in the place of what the sentry was made with. The loader has the same spec; what it derived from that is

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/corrected"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/inherit"
 )
 
@@ -58,27 +58,12 @@ func Maybe() {
 		fmt.Fprintln(os.Stderr, "prepare sentry:", err)
 		unix.Exit(1)
 	}
-	collectLater()
+	start.garbage.PutOff()
 	registerSeccomp()
 	corrected.Install()
 	mounts.Install()
+	start.first = tuning.Install()
 	cli.Run(nil, map[util.SubCommand]string{start: ""}, nil)
-}
-
-// A sentry's heap grows from nothing to its size within its first 50 milliseconds. Go would collect it several times on the
-// way, which takes a fifth of the processor time of a start, so the first collection waits for a heap of 32 MiB or a second.
-const (
-	startGCPercent = 800 // of 4 MiB
-	startGCWait    = time.Second
-)
-
-// collectLater puts off the collection of garbage until the sentry has started.
-func collectLater() {
-	usual := debug.SetGCPercent(startGCPercent)
-	time.AfterFunc(startGCWait, func() {
-		debug.SetGCPercent(usual)
-		debug.FreeOSMemory() // a guest that does nothing would keep the garbage for minutes
-	})
 }
 
 // prepareSentry turns the arguments that gVisor gave this process into those that the boot command shall see.

@@ -20,12 +20,18 @@ import (
 	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 const (
 	killTick    = 5 * time.Millisecond
 	undoTimeout = 30 * time.Second
+	// listenWait bounds the wait for a first process that is to listen. A sentry whose guest has ended waits that long, too.
+	listenWait = 500 * time.Millisecond
+
+	// fewCPUs is up to how many processors a guest handles its packets where they arise. Queues cost each packet two more threads to wake.
+	fewCPUs = 2
 
 	// When the machine is out of memory, and when a guest is, the sentry goes first: it takes its stubs with it, whereas
 	// without a stub it would limp on.
@@ -77,6 +83,9 @@ func (e *Engine) Start(ctx context.Context, spec engine.Spec) error {
 		e.guests[spec.ID] = g
 	}
 	e.mu.Unlock()
+	if err == nil && spec.Listens && s.from.Kind != engine.SaveMemory {
+		_ = e.callWith(ctx, g, tuning.CallAwaitListen, listenWait, nil) // the caller finds out what became of it
+	}
 	return err
 }
 
@@ -105,6 +114,9 @@ func (s *starting) configure() {
 	s.conf.PanicLog = filepath.Join(s.bundle, panicFile)
 	if s.spec.NetNS == "" && !s.parked {
 		s.conf.Network = config.NetworkNone
+	}
+	if guestCPUs(s.spec.Limits.MilliCPU) <= fewCPUs {
+		s.conf.QDisc, s.conf.NetworkProcessorsPerChannel = config.QDiscNone, 1
 	}
 }
 
