@@ -6,8 +6,9 @@ import (
 )
 
 const (
-	// maxProcs is how many processors the agent uses at once: the sandbox's are for its users.
-	maxProcs = 2
+	// maxProcs is how many processors the agent uses at once: the sandbox's are for its users, and to wake a second thread takes
+	// longer than most of what it would do.
+	maxProcs = 1
 	// gcPercent trades processor time, which the agent hardly needs, for memory, which each idle sandbox holds.
 	gcPercent = 40
 	// memoryGoal is where the runtime starts to work hard for returning memory.
@@ -16,7 +17,7 @@ const (
 
 // Frugal tunes the Go runtime for a process that is idle most of the time, and of which a machine runs hundreds.
 func Frugal() {
-	runtime.GOMAXPROCS(min(maxProcs, runtime.NumCPU()))
+	runtime.GOMAXPROCS(maxProcs)
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryGoal)
 }

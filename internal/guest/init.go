@@ -176,13 +176,13 @@ func (s *Server) configureMachine(r *http.Request, q *initRequest) {
 // writeFile replaces a small file below the root unless it already has the content.
 func (s *Server) writeFile(name, content string) error {
 	path := filepath.Join(s.cfg.Root, name)
-	if old, err := os.ReadFile(path); err == nil && string(old) == content { //nolint:gosec // One of a few fixed names.
+	if old, err := readSmall(path, int64(len(content))+1); err == nil && old == content {
 		return nil
 	}
-	err := os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // Every process reads these files.
+	err := writeSmall(path, content)
 	if errors.Is(err, os.ErrNotExist) {
-		if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil { //nolint:gosec // As above.
-			err = os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // As above.
+		if err = os.MkdirAll(filepath.Dir(path), 0o755); err == nil { //nolint:gosec // Every process reads these files.
+			err = writeSmall(path, content)
 		}
 	}
 	return err

@@ -146,7 +146,7 @@ func credential(a *account) *syscall.Credential {
 // openPipes sets up our ends and returns the child's: standard input, output and error.
 func (p *proc) openPipes(stdin bool) (theirs []*os.File, err error) {
 	if !stdin {
-		null, err := os.Open(os.DevNull)
+		null, err := openPlain(os.DevNull, os.O_RDONLY)
 		if err != nil {
 			return nil, err
 		}
@@ -181,7 +181,7 @@ func blockingPipe(weRead bool) (r, w *os.File, err error) {
 	if weRead {
 		ours = fds[0]
 	}
-	_ = unix.SetNonblock(ours, true) // cannot fail on a descriptor that is open
+	_, _ = unix.FcntlInt(uintptr(ours), unix.F_SETFL, unix.O_NONBLOCK) // cannot fail on a descriptor that is open
 	return os.NewFile(uintptr(fds[0]), "|0"), os.NewFile(uintptr(fds[1]), "|1"), nil
 }
 

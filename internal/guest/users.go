@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -131,15 +130,7 @@ func stampOf(path string) (fileStamp, error) {
 	return fileStamp{info.ModTime(), info.Size()}, nil
 }
 
-func readBounded(path string) (string, error) {
-	f, err := os.Open(path) //nolint:gosec // The path is one of two fixed names below the root.
-	if err != nil {
-		return "", err
-	}
-	defer f.Close() //nolint:errcheck // Nothing was written.
-	text, err := io.ReadAll(io.LimitReader(f, maxAccountFile))
-	return string(text), err
-}
+func readBounded(path string) (string, error) { return readSmall(path, maxAccountFile) }
 
 // parseAccounts skips lines that it does not understand. Where a name or number occurs twice, the first line counts.
 func parseAccounts(passwd, group string) *accountTable {
