@@ -37,9 +37,7 @@ type peer struct {
 
 func BenchmarkPeers(b *testing.B) {
 	tree := harness.TinyTree(b)
-	d := harness.New(b, "--log-level", "info")
-	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + tree
-	d.Up()
+	d := daemonOn(b, tree)
 	all := append(others(b, tree), ours(b, d)...)
 	for b.Loop() {
 		for round := range rounds + 1 {
@@ -69,6 +67,15 @@ func BenchmarkPeers(b *testing.B) {
 		}
 	}
 	b.ReportMetric(0, "ns/op") // says nothing here
+}
+
+// daemonOn starts a daemon whose sandboxes have the files of a tree.
+func daemonOn(b *testing.B, tree string) *harness.Daemon {
+	b.Helper()
+	d := harness.New(b, "--log-level", "info")
+	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + tree
+	d.Up()
+	return d
 }
 
 // settle waits until the pool is full and its last start has calmed down.
@@ -192,7 +199,7 @@ func buildRunsc(b *testing.B) string {
 		return program
 	}
 	cmd := exec.CommandContext(b.Context(), "go", "install", "-ldflags=-s -w", module+"/runsc@"+strings.TrimSpace(string(version)))
-	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=")
+	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=-trimpath")
 	if err := said(cmd); err != nil {
 		b.Fatal(err)
 	}

@@ -23,9 +23,7 @@ const restores = 15
 
 func BenchmarkRestores(b *testing.B) {
 	tree := harness.TinyTree(b)
-	d := harness.New(b, "--log-level", "info")
-	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + tree
-	d.Up()
+	d := daemonOn(b, tree)
 	paused := newPaused(b, d)
 	sleeper := newSleeper(b, tree)
 	var ours, asked, theirs, decoded []time.Duration

@@ -1,0 +1,69 @@
+package peers
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/internal/reach"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+const (
+	// repeats is how often a shell in the sandbox starts a program.
+	repeats = 50
+	// crowd is how many sandboxes are made and ended for a rate, atOnce at a time.
+	crowd, atOnce = 64, 8
+)
+
+func BenchmarkFloors(b *testing.B) {
+	tree := harness.TinyTree(b)
+	d := daemonOn(b, tree)
+	box := newPaused(b, d)
+	all := append(others(b, tree), &peer{name: "cloister", run: func(int) error {
+		s, err := box.api.CreateSandbox(b.Context(), client.CreateSandbox{TimeoutSeconds: 60})
+		if err != nil {
+			return err
+		}
+		return box.api.KillSandbox(b.Context(), s.ID)
+	}})
+	for b.Loop() {
+		settle(b, d)
+		b.ReportMetric(startInside(b, box.guest, "/bin/sh -c true"), "process-ms")
+		b.ReportMetric(startInside(b, box.guest, "/usr/local/bin/cloister-guest -h"), "go-runtime-ms")
+		for _, p := range all {
+			b.ReportMetric(rate(b, p), p.name+"/s/core")
+		}
+	}
+	b.ReportMetric(0, "ns/op") // says nothing here
+}
+
+// startInside returns how many milliseconds a program takes that a shell in the sandbox starts: without API, proxy and agent.
+func startInside(b *testing.B, g *reach.Guest, program string) float64 {
+	b.Helper()
+	script := fmt.Sprintf("exec 2>/dev/null; i=0; while [ $i -lt %d ]; do %s; i=$((i+1)); done", repeats, program)
+	began := time.Now()
+	if err := g.Command(b.Context(), "/bin/sh", "-ec", script); err != nil {
+		b.Fatal(err)
+	}
+	return float64(time.Since(began)) / float64(repeats*time.Millisecond)
+}
+
+// rate returns how many sandboxes a runtime makes and ends per second and processor.
+func rate(b *testing.B, p *peer) float64 {
+	b.Helper()
+	var g errgroup.Group
+	g.SetLimit(atOnce)
+	began := time.Now()
+	for i := range crowd {
+		g.Go(func() error { return p.run(i) })
+	}
+	if err := g.Wait(); err != nil {
+		b.Fatalf("%s: %v", p.name, err)
+	}
+	return crowd / time.Since(began).Seconds() / float64(runtime.NumCPU())
+}
