@@ -51,7 +51,9 @@ var mayImport = map[string][]string{
 	"internal/overlay/relay": {"internal/sandbox", "internal/retry"},
 	"internal/gossip":        {"internal/sandbox", "internal/retry", "internal/gen/..."},
 	"internal/nameserver":    nil,
-	"internal/launch":        {"internal/sandbox", "internal/durable", "internal/retry", "internal/gen/...", "internal/auth", "internal/gossip"},
+	"internal/launch":        {"internal/sandbox", "internal/durable", "internal/retry", "internal/gen/...", "internal/auth", "internal/gossip", "internal/config", "internal/client", "internal/api/exchange", "internal/telemetry", "internal/socket", "internal/datadir", "internal/enroll"},
+	"internal/datadir":       {"internal/sandbox", "internal/journal"},
+	"internal/enroll":        {"internal/sandbox", "internal/durable", "internal/retry", "internal/gen/...", "internal/auth", "internal/config", "internal/client", "internal/link", "internal/datadir"},
 	"internal/debootstrap":   {"internal/sandbox"},
 	"internal/image/...":     {"internal/sandbox", "internal/durable", "internal/flight", "internal/sparse", "internal/image/...", "internal/outbound", "internal/debootstrap"},
 	"internal/outbound":      {"internal/sandbox"},
@@ -76,7 +78,7 @@ var mayImport = map[string][]string{
 	"internal/bundle":        nil,
 	"internal/smoke":         {"internal/client", "internal/install", "internal/reach", "internal/retry"},
 	"internal/fleet":         {"internal/install", "internal/inventory", "internal/remote"},
-	"internal/machine":       {"internal/sandbox", "internal/bundle", "internal/client", "internal/config", "internal/daemon", "internal/durable", "internal/fleet", "internal/install", "internal/reach", "internal/remote", "internal/retry", "internal/smoke", "packaging"},
+	"internal/machine":       {"internal/sandbox", "internal/bundle", "internal/client", "internal/config", "internal/daemon", "internal/datadir", "internal/enroll", "internal/durable", "internal/fleet", "internal/install", "internal/reach", "internal/remote", "internal/retry", "internal/smoke", "packaging"},
 	"packaging":              nil,
 	// The server's side. Each package may know those above it in this list, and none below.
 	"internal/wire":          {"internal/sandbox", "internal/gen/..."},
@@ -130,13 +132,13 @@ var mayImport = map[string][]string{
 	"test/...":               {"internal/...", "test/..."},
 
 	// The command line.
-	"internal/cli/command":   {"internal/durable", "internal/config", "internal/daemon", "internal/client", "internal/reach"},
+	"internal/cli/command":   {"internal/durable", "internal/config", "internal/daemon", "internal/datadir", "internal/client", "internal/reach"},
 	"internal/cli/people":    {"internal/cli/command", "internal/roster", "internal/sso", "internal/config", "internal/client", "internal/auth", "internal/reach"},
 	"internal/cli/inside":    {"internal/cli/command", "internal/sparse", "internal/gen/...", "internal/reach"},
 	"internal/cli/sandboxes": {"internal/cli/command", "internal/cli/inside", "internal/nfsserver", "internal/gen/...", "internal/config", "internal/client", "internal/recipe", "internal/reach", "internal/retry", "internal/bundle"},
 	"internal/cli/vms":       {"internal/cli/command", "internal/cli/inside", "internal/vm/badge", "internal/config", "internal/client", "internal/reach"},
 	"internal/cli/workshops": {"internal/cli/command", "internal/client", "internal/reach", "internal/roster"},
-	"internal/cli/machines":  {"internal/cli/command", "internal/cli/sandboxes", "internal/sandbox", "internal/textfile", "internal/config", "internal/daemon", "internal/install", "internal/client", "internal/auth", "internal/reach", "internal/bench", "internal/inventory", "internal/bundle", "internal/remote", "internal/fleet", "internal/machine", "internal/smoke"},
+	"internal/cli/machines":  {"internal/cli/command", "internal/cli/sandboxes", "internal/sandbox", "internal/textfile", "internal/config", "internal/daemon", "internal/datadir", "internal/enroll", "internal/launch", "internal/socket", "internal/install", "internal/client", "internal/auth", "internal/reach", "internal/bench", "internal/inventory", "internal/bundle", "internal/remote", "internal/fleet", "internal/machine", "internal/smoke"},
 	"internal/cli":           {"internal/cli/...", "internal/sandbox", "internal/config", "internal/client", "internal/reach"},
 
 	"internal/fstest":    nil,

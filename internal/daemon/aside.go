@@ -6,13 +6,14 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/install"
 )
 
 // directories returns those of a data directory, whether they are there or not.
 func directories(dataDir string) []string {
 	var out []string
-	for _, name := range []string{"node", "server", identityDir, "cache", "tls"} {
+	for _, name := range []string{"node", "server", enroll.IdentityDir, "cache", "tls"} {
 		out = append(out, filepath.Join(dataDir, name))
 	}
 	return out

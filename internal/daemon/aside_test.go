@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/install"
 )
 
@@ -19,7 +20,7 @@ func TestFilesInTheWay(t *testing.T) {
 		if err := errors.Join(os.MkdirAll(cfg.DataDir, 0o700), os.WriteFile(name, []byte("mine"), 0o600), os.WriteFile(filepath.Join(cfg.DataDir, "admin.key"), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		standing, err := StandingOf(cfg.DataDir)
+		standing, err := enroll.StandingOf(cfg.DataDir)
 		if err != nil || standing.Role != "" {
 			t.Errorf("%s: the machine is %+v, %v; want nothing yet", place, standing, err)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 // localDomain is below which a machine has host names of its own, without any DNS: resolvers take names below localhost as
@@ -126,7 +127,7 @@ func isLocalName(name string) bool {
 // openCertificate makes the machine's own certificate. A domain that no certificate can be for, and an authority that is damaged, are
 // reasons to go without only where plain HTTP reaches no further than it may.
 func (d *daemon) openCertificate(ctx context.Context) error {
-	own, err := newOwnCertificate(d.cfg.DataDir, hostname(d.cfg.Domain), d.log)
+	own, err := newOwnCertificate(d.cfg.DataDir, socket.Hostname(d.cfg.Domain), d.log)
 	if errors.Is(err, sandbox.ErrInvalid) && !d.cfg.NeedsOwnCertificate() {
 		d.log.WarnContext(ctx, "no certificate for the domain", slog.String("domain", d.cfg.Domain), slog.Any("err", err))
 		own, err = newOwnCertificate(d.cfg.DataDir, "", d.log)

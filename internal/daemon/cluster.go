@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/link"
 	"github.com/cloister-dev/cloister/internal/member"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 	"github.com/cloister-dev/cloister/internal/store"
 )
 
@@ -139,9 +140,6 @@ func (c *clusterRole) Servers() []string {
 	return []string{reachable(c.listener.Addr(), "")}
 }
 
-// somewhere is an address whose route is the default one; nothing is sent there (RFC 5737).
-const somewhere = "192.0.2.1:9"
-
 // reachable completes the address of a listener on every address with that of this machine on its way to peer, or by the
 // default route. A machine without a route has loopback only.
 func reachable(at net.Addr, peer string) string {
@@ -153,26 +151,9 @@ func reachable(at net.Addr, peer string) string {
 		return at.String()
 	}
 	if peer == "" {
-		peer = somewhere
+		peer = socket.Somewhere
 	}
-	return net.JoinHostPort(ownAddress(peer), port)
-}
-
-// OwnAddress is this machine's address on its default route.
-func OwnAddress() string { return ownAddress(somewhere) }
-
-// ownAddress is this machine's address on its way to peer.
-func ownAddress(peer string) string {
-	c, err := net.Dial("udp", peer) //nolint:noctx // asks the kernel for a route and sends nothing
-	if err != nil {
-		return "127.0.0.1"
-	}
-	defer func() { _ = c.Close() }()
-	host, _, err := net.SplitHostPort(c.LocalAddr().String())
-	if err != nil {
-		return "127.0.0.1"
-	}
-	return host
+	return net.JoinHostPort(socket.OwnAddress(peer), port)
 }
 
 // start serves the port once it is open, and keeps the server's certificate fresh.

@@ -1,6 +1,6 @@
 // Package daemon puts the parts together: it builds the roles of this process, starts them, and stops them in order.
 //
-// It owns the data directory, the listeners, the identity of a machine that joined, and the adapters between packages that
+// It holds the data directory, owns the listeners and the adapters between packages that
 // do not know each other, and decides nothing about sandboxes. Run owns every goroutine; a part that ends by itself ends
 // the whole.
 //
@@ -32,9 +32,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/nameserver"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 	"github.com/cloister-dev/cloister/internal/telemetry"
 )
 
@@ -73,7 +75,7 @@ func (r Roles) Check(cfg *config.Config) error {
 		return sandbox.Invalidf("proxies %q: a server dials proxies, this is a %s; set it on the server and leave it out here", cfg.Proxies, role)
 	case joined && cfg.NeedsOwnCertificate() && role == sandbox.RoleProxy:
 		return sandbox.Invalidf("proxy-addr %q is reachable from other machines without TLS: set tls-cert and tls-key, which `cloister cert --domain %s` "+
-			"makes on the server, or insecure-listen where a proxy in front adds TLS", cfg.ProxyAddr, hostname(cfg.Domain))
+			"makes on the server, or insecure-listen where a proxy in front adds TLS", cfg.ProxyAddr, socket.Hostname(cfg.Domain))
 	case cfg.ServerOnly && (joined || r.Node):
 		return sandbox.Invalidf("server-only is set, and this would run more or less than a server: leave it out here, or start `cloister server`")
 	case cfg.LinkAddr != "" && role != sandbox.RoleProxy:
@@ -97,7 +99,7 @@ type daemon struct {
 	// ending means that no new requests are wanted.
 	ending  atomic.Bool
 	metrics *prometheus.Registry
-	held    *lock
+	held    *datadir.Lock
 
 	// What is not in this process is nil.
 	server  *serverRole
@@ -107,7 +109,7 @@ type daemon struct {
 	proxy   *proxyRole
 	// launched is what the machine was launched as, and circle its part among the others; both are nil where it was not.
 	launched *launch.Record
-	circle   *circleRole
+	circle   *launch.Circle
 	// keys let others in by the token; nil where this is no server that was launched.
 	keys *launch.Keys
 	// names answers for the names below the domain; nil where the settings do not ask for that.
@@ -127,11 +129,11 @@ func Run(ctx context.Context, cfg *config.Config, opt Options) (err error) {
 	if err := opt.Roles.Check(cfg); err != nil {
 		return err
 	}
-	held, err := acquire(ctx, cfg.DataDir, opt.Version)
+	held, err := datadir.Acquire(ctx, cfg.DataDir, opt.Version)
 	if err != nil {
 		return err
 	}
-	defer held.release()
+	defer held.Release()
 	d, err := newDaemon(cfg, opt)
 	if err != nil {
 		return err
@@ -251,7 +253,7 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 		loops.Go(func() error { return d.names.Serve(ctx) })
 	}
 	if d.circle != nil {
-		loops.Go(func() error { d.circle.run(ctx); return nil })
+		loops.Go(func() error { d.circle.Run(ctx); return nil })
 	}
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/store"
 )
@@ -20,12 +22,12 @@ import (
 // Disband prepares a purge, so that nobody else loses a machine or a cluster by it unawares: a member leaves, as by Leave, and a
 // server that has members is refused. With force both go on. Errors: those of Leave; ErrConflict, which names the members.
 func Disband(ctx context.Context, cfg *config.Config, force bool) error {
-	_, err := openIdentity(cfg.DataDir)
+	_, err := enroll.OpenIdentity(cfg.DataDir)
 	switch {
 	case err == nil:
-		_, err = Leave(ctx, cfg, force)
+		_, err = enroll.Leave(ctx, cfg, force)
 		return err
-	case force || !isServer(cfg.DataDir):
+	case force || !datadir.IsServer(cfg.DataDir):
 		return nil
 	}
 	members, err := membersHere(ctx, cfg.DataDir)
@@ -41,7 +43,7 @@ func Disband(ctx context.Context, cfg *config.Config, force bool) error {
 
 // membersHere returns the names of the machines that joined the server of a data directory, whether it runs or not.
 func membersHere(ctx context.Context, dataDir string) ([]string, error) {
-	if _, running := HolderOf(dataDir); running {
+	if _, running := datadir.HolderOf(dataDir); running {
 		all, err := client.NewLocal(filepath.Join(dataDir, "cloister.sock")).Members(ctx)
 		if e, ok := errors.AsType[*client.APIError](err); ok && e.Code == http.StatusNotImplemented {
 			return nil, nil // it has no port for other machines

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/callback"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/guestnet"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/socket"
@@ -64,7 +65,7 @@ func (d *daemon) buildFronts(ctx context.Context) error {
 		}
 		d.addFront(newFront("debug-addr", l, d.withHealth(telemetry.DebugHandler(d.metrics))))
 	}
-	l, err := listenUnix(ctx, d.path("cloister.sock"))
+	l, err := datadir.Listen(ctx, d.path("cloister.sock"))
 	if err != nil {
 		return err
 	}
@@ -94,15 +95,14 @@ func (d *daemon) socketHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", d.withHealth(d.admin))
 	mux.HandleFunc("GET "+client.MachinePath, d.serveMachine)
-	mux.HandleFunc("POST "+client.TargetsPath, d.circle.serveTargets)
+	mux.HandleFunc("POST "+client.TargetsPath, d.circle.ServeTargets)
 	mux.HandleFunc("POST "+client.PhrasePath, d.servePhrase)
 	if d.server != nil {
 		mux.HandleFunc("GET "+client.EnvironmentPath, d.serveEnvironment)
 	}
 	if d.member != nil {
 		mux.Handle("GET /metrics", telemetry.MetricsHandler(d.metrics))
-		mux.HandleFunc("POST "+leavePath, d.serveLeave)
-		mux.HandleFunc("POST "+rejoinPath, d.serveRejoin)
+		d.running().Handle(mux)
 	}
 	if d.traffic != nil {
 		mux.Handle("/sandbox/", d.traffic)
@@ -136,19 +136,10 @@ func apiHost(domain string) func(host string) bool {
 		return func(string) bool { return false }
 	}
 	const label = "api."
-	name := label + hostname(domain)
+	name := label + socket.Hostname(domain)
 	return func(host string) bool { // asked for each request
-		return len(host) >= len(name) && strings.EqualFold(host[:len(label)], label) && strings.EqualFold(strings.TrimSuffix(hostname(host), "."), name)
+		return len(host) >= len(name) && strings.EqualFold(host[:len(label)], label) && strings.EqualFold(strings.TrimSuffix(socket.Hostname(host), "."), name)
 	}
-}
-
-// hostname is host without a port.
-func hostname(host string) string {
-	name, _, err := net.SplitHostPort(host)
-	if err != nil {
-		return host
-	}
-	return name
 }
 
 // apiHandler is the API, with the metrics behind the same keys.
@@ -177,7 +168,7 @@ func withReachableURLs(cfg *config.Config) *config.Config {
 			continue
 		}
 		if ip := net.ParseIP(u.Hostname()); u.Hostname() == "" || ip != nil && ip.IsUnspecified() {
-			u.Host = net.JoinHostPort(ownAddress(somewhere), u.Port())
+			u.Host = net.JoinHostPort(socket.OwnAddress(socket.Somewhere), u.Port())
 			*at = u.String()
 		}
 	}

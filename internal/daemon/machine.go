@@ -17,7 +17,7 @@ func (d *daemon) serveMachine(w http.ResponseWriter, r *http.Request) {
 		Name: d.cfg.NodeName, Targets: []client.MachineTarget{}, Peers: []client.MachinePeer{}, Connections: []client.Connection{}, Names: []client.MachineName{},
 		Addresses: client.MachineAddresses{Prefixes: []string{}, Reason: "no sandboxes run on this machine"},
 	}
-	d.circle.describe(&m)
+	d.circle.Describe(&m)
 	if d.node != nil {
 		if err := d.node.describe(r.Context(), &m); err != nil {
 			exchange.Fail(w, err)

@@ -12,7 +12,9 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/cluster"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/link"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -20,7 +22,7 @@ import (
 // memberRole is what a machine that joined has in common with others: its identity, and the link to a server.
 type memberRole struct {
 	identity *auth.Identity
-	choices  choices
+	choices  enroll.Choices
 	link     *link.Link
 	reach    *link.Reach
 	members  clusterv1connect.MemberServiceClient
@@ -37,16 +39,16 @@ type memberRole struct {
 	// heard returns the servers that other machines tell of; nil where they tell nothing.
 	heard func() []string
 	// circle is the machine's part among those that were launched; nil where it was not.
-	circle atomic.Pointer[circleRole]
+	circle atomic.Pointer[launch.Circle]
 }
 
 func (d *daemon) buildMember(ctx context.Context) error {
 	role, _ := d.roles.joined()
-	id, err := joinedAs(d.cfg, role)
+	id, err := enroll.JoinedAs(d.cfg, role)
 	if err != nil {
 		return err
 	}
-	kept, err := readChoices(d.cfg.DataDir)
+	kept, err := enroll.ReadChoices(d.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -153,10 +155,7 @@ func advertised(at net.Addr, asked string, servers []string) string {
 
 // servers are the addresses to try: where the join found one, and those that the servers name.
 func (m *memberRole) servers() []string {
-	all := m.identity.Servers()
-	if m.choices.Server != "" && !slices.Contains(all, m.choices.Server) {
-		all = append([]string{m.choices.Server}, all...)
-	}
+	all := m.choices.Servers(m.identity)
 	if m.heard == nil {
 		return all
 	}
@@ -187,11 +186,20 @@ func (m *memberRole) start(ctx context.Context, loops *errgroup.Group) {
 func (m *memberRole) membership() cluster.Membership {
 	return cluster.Membership{
 		Member: m.identity.Member(), Name: m.choices.Name, ClusterID: m.identity.ClusterID(), Servers: m.servers(),
-		Connected: m.link.Connected(), Refused: whyRefused(m.link.Err()), ExpiresAt: m.identity.Expires(),
+		Connected: m.link.Connected(), Refused: enroll.WhyRefused(m.link.Err()), ExpiresAt: m.identity.Expires(),
 	}
 }
 
 // DialPeer connects to what another node serves: directly, or by way of the server.
 func (m *memberRole) DialPeer(ctx context.Context, node sandbox.NodeID, address string) (net.Conn, error) {
 	return m.reach.Dial(ctx, link.Endpoint{Node: node, Address: address}, link.Head{Kind: link.Artifact})
+}
+
+// running is the member as `cloister join` and `cloister leave` find it.
+func (d *daemon) running() *enroll.Running {
+	m := &enroll.Running{DataDir: d.cfg.DataDir, Version: d.version, Identity: d.member.identity, Members: d.member.members, Connected: d.member.link.Connected}
+	if d.launched != nil {
+		m.Number = d.launched.Number
+	}
+	return m
 }

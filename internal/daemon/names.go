@@ -8,6 +8,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/nameserver"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 // buildNames opens the port on which this machine answers for the names below its domain, where the settings ask for that.
@@ -18,7 +19,7 @@ func (d *daemon) buildNames(ctx context.Context) error {
 	if d.proxy == nil || d.cfg.Domain == "" {
 		return sandbox.Invalidf("dns-addr %q: only a machine with a domain and a proxy answers for names: set domain as well, or leave dns-addr out here", d.cfg.DNSAddr)
 	}
-	s, err := nameserver.Listen(ctx, d.cfg.DNSAddr, nameserver.Config{Domain: hostname(d.cfg.Domain), Find: d.whereIs})
+	s, err := nameserver.Listen(ctx, d.cfg.DNSAddr, nameserver.Config{Domain: socket.Hostname(d.cfg.Domain), Find: d.whereIs})
 	if err != nil {
 		return fmt.Errorf("%w; --dns-addr chooses another address, `cloister doctor` says who holds it", err)
 	}
@@ -32,13 +33,13 @@ func (d *daemon) whereIs(host string, asker netip.Addr) []netip.Addr {
 	if host == "api" && d.member != nil {
 		var out []netip.Addr
 		for _, at := range d.member.servers() {
-			if a, err := netip.ParseAddr(hostname(at)); err == nil {
+			if a, err := netip.ParseAddr(socket.Hostname(at)); err == nil {
 				out = append(out, a)
 			}
 		}
 		return out
 	}
-	a, err := netip.ParseAddr(ownAddress(net.JoinHostPort(asker.String(), "9")))
+	a, err := netip.ParseAddr(socket.OwnAddress(net.JoinHostPort(asker.String(), "9")))
 	if err != nil {
 		return nil
 	}

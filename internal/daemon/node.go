@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/checkpoint"
 	"github.com/cloister-dev/cloister/internal/cluster"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/gen/node/v1/nodev1connect"
@@ -33,6 +33,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/outbound"
 	"github.com/cloister-dev/cloister/internal/overlay"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 	"github.com/cloister-dev/cloister/internal/storageimage"
 	"github.com/cloister-dev/cloister/internal/vm"
 	"github.com/cloister-dev/cloister/internal/vm/calls"
@@ -104,16 +105,16 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		d.server.fleet.local = parts
 		d.cluster.addLocal(parts)
 	}
-	return d.held.nameNode(jr.NodeID())
+	return d.held.NameNode(jr.NodeID())
 }
 
 // openJournal opens the node's journal; the node of a machine that joined has the member's id.
 func (d *daemon) openJournal(ctx context.Context, capacity sandbox.Resources) (*journal.Journal, error) {
-	known := d.held.holder.Node
+	known := d.held.Holder.Node
 	if d.member != nil {
 		known = sandbox.NodeID(d.member.identity.Member().ID)
 	}
-	jr, err := journal.Open(ctx, journalPath(d.cfg.DataDir), journal.Options{Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known})
+	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known})
 	if err != nil {
 		return nil, fmt.Errorf("open journal: %w", err)
 	}
@@ -253,7 +254,7 @@ func (d *daemon) overlayAddress() string {
 	}
 	at := d.cfg.ClusterAdvertise
 	if _, _, err := net.SplitHostPort(at); err != nil {
-		at = net.JoinHostPort(ownAddress(somewhere), "0")
+		at = net.JoinHostPort(socket.OwnAddress(socket.Somewhere), "0")
 	}
 	return withPort(at, d.cfg.OverlayAddr)
 }
@@ -398,8 +399,6 @@ func (d *daemon) followRoom(ctx context.Context) error {
 		}
 	}
 }
-
-func journalPath(dataDir string) string { return filepath.Join(dataDir, "node", "journal.db") }
 
 // dialFor connects to a port of a sandbox, or of a virtual machine, for another member.
 func (n *nodeRole) dialFor(ctx context.Context, _ sandbox.Member, id sandbox.ID, port uint16) (net.Conn, error) {

@@ -9,9 +9,12 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/guestnet"
 	"github.com/cloister-dev/cloister/internal/install"
 	"github.com/cloister-dev/cloister/internal/journal"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/storageimage"
@@ -37,7 +40,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []install.Finding {
 			return cert.Expires(), nil
 		}
 	}
-	held, running := HolderOf(cfg.DataDir)
+	held, running := datadir.HolderOf(cfg.DataDir)
 	if s.Own = held.PID; !running {
 		s.Own = 0
 		for setting, addr := range portsOf(cfg) {
@@ -46,7 +49,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []install.Finding {
 			}
 		}
 		s.Packets = []install.Listener{{Setting: "overlay-addr", Addr: cfg.OverlayAddr}}
-		if WasLaunched(cfg.DataDir) {
+		if launch.WasLaunched(cfg.DataDir) {
 			s.Packets = append(s.Packets, install.Listener{Setting: "member-addr", Addr: cfg.MemberAddr})
 		}
 	}
@@ -62,10 +65,10 @@ func Preflight(ctx context.Context, cfg *config.Config) []install.Finding {
 // what a server has.
 func portsOf(cfg *config.Config) map[string]string {
 	ports := map[string]string{"debug-addr": cfg.DebugAddr, "dns-addr": cfg.DNSAddr}
-	if WasLaunched(cfg.DataDir) {
+	if launch.WasLaunched(cfg.DataDir) {
 		ports["member-addr"] = cfg.MemberAddr
 	}
-	id, err := openIdentity(cfg.DataDir)
+	id, err := enroll.OpenIdentity(cfg.DataDir)
 	switch {
 	case err != nil:
 		ports["api-addr"], ports["proxy-addr"], ports["vm-ssh-addr"] = cfg.APIAddr, cfg.ProxyAddr, cfg.VMSSHAddr
@@ -80,11 +83,11 @@ func portsOf(cfg *config.Config) map[string]string {
 // portsOfMany returns what a machine that has not joined listens on once it belongs to a cluster of several: as its server, which opens the port with
 // the first token unless it is nothing else, or as a node.
 func portsOfMany(cfg *config.Config) []install.Listener {
-	if _, err := openIdentity(cfg.DataDir); err == nil {
+	if _, err := enroll.OpenIdentity(cfg.DataDir); err == nil {
 		return nil
 	}
 	out := []install.Listener{{Setting: "cluster-addr", Addr: cfg.ClusterAddr}}
-	if cfg.NodeAddr != "" && !cfg.ServerOnly && !isServer(cfg.DataDir) {
+	if cfg.NodeAddr != "" && !cfg.ServerOnly && !datadir.IsServer(cfg.DataDir) {
 		out = append(out, install.Listener{Setting: "node-addr", Addr: cfg.NodeAddr})
 	}
 	return out
@@ -119,10 +122,10 @@ func overlaps(ctx context.Context, cfg *config.Config) ([]install.Overlap, error
 
 // nodeName is the id of the node of the data directory, or "" where there is none yet.
 func nodeName(ctx context.Context, cfg *config.Config) string {
-	if h, running := HolderOf(cfg.DataDir); running {
+	if h, running := datadir.HolderOf(cfg.DataDir); running {
 		return string(h.Node)
 	}
-	path := journalPath(cfg.DataDir)
+	path := datadir.JournalPath(cfg.DataDir)
 	if _, err := os.Stat(path); err != nil {
 		return ""
 	}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/install"
-	"github.com/cloister-dev/cloister/internal/journal"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/storageimage"
 	"github.com/cloister-dev/cloister/internal/volume"
@@ -22,7 +24,7 @@ const LastStart = "start.json"
 
 // owned are the entries of a data directory that are Cloister's; whatever else somebody put there stays.
 func owned() []string {
-	return []string{"node", "server", identityDir, launchFile, LastStart, "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1"}
+	return []string{"node", "server", enroll.IdentityDir, launch.File, LastStart, "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1"}
 }
 
 // Purge ends every sandbox of the data directory and removes everything that Cloister owns there and on the machine.
@@ -31,11 +33,11 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	held, err := acquire(ctx, cfg.DataDir, opt.Version)
+	held, err := datadir.Acquire(ctx, cfg.DataDir, opt.Version)
 	if err != nil {
 		return err
 	}
-	defer held.release()
+	defer held.Release()
 	d, err := newDaemon(cfg, opt)
 	if err != nil {
 		return err
@@ -50,7 +52,7 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 		return err
 	}
 	disk.OpenForPurge(ctx)
-	id, err := nodeToPurge(ctx, cfg.DataDir, held.holder.Node)
+	id, err := datadir.NodeID(ctx, cfg.DataDir, held.Holder.Node)
 	if err != nil {
 		return err
 	}
@@ -70,31 +72,11 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 			return fmt.Errorf("remove %s: %w", name, err)
 		}
 	}
-	if err := os.Remove(lockPath(cfg.DataDir)); err != nil {
+	if err := os.Remove(datadir.LockPath(cfg.DataDir)); err != nil {
 		return fmt.Errorf("remove lock: %w", err)
 	}
 	_ = os.Remove(cfg.DataDir) // stays when somebody keeps other things there, or when it is a mount
 	return nil
-}
-
-// nodeToPurge returns the id of the data directory's node, "" where it never had one. What the lock says counts where the
-// journal is missing or damaged.
-func nodeToPurge(ctx context.Context, dir string, known sandbox.NodeID) (sandbox.NodeID, error) {
-	if _, err := os.Stat(journalPath(dir)); errors.Is(err, os.ErrNotExist) {
-		return known, nil
-	}
-	jr, err := journal.Open(ctx, journalPath(dir), journal.Options{NodeID: known})
-	if err != nil {
-		if known != "" && !errors.Is(err, sandbox.ErrConflict) {
-			return known, nil
-		}
-		return "", fmt.Errorf("open journal: %w", err)
-	}
-	id := jr.NodeID()
-	if err := jr.Close(); err != nil {
-		return "", fmt.Errorf("close journal: %w", err)
-	}
-	return id, nil
 }
 
 // purgeNode removes what the node has on the machine: guests, their networks, their control groups, half-made images.

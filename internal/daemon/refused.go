@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/cloister-dev/cloister/internal/durable"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	nodev1 "github.com/cloister-dev/cloister/internal/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -46,7 +47,7 @@ type keptRefusal struct {
 // openRefused reads whom the node refused when it last ran. A file that cannot be read is told of and counts as none: the
 // server is then asked for all of it.
 func openRefused(dataDir string, log *slog.Logger) *refused {
-	r := &refused{path: filepath.Join(dataDir, identityDir, "refused.json"), log: log, onNews: func() {}}
+	r := &refused{path: filepath.Join(dataDir, enroll.IdentityDir, "refused.json"), log: log, onNews: func() {}}
 	text, err := os.ReadFile(r.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return r

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/cloister-dev/cloister/internal/enroll"
 	nodev1 "github.com/cloister-dev/cloister/internal/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -13,7 +14,7 @@ import (
 func TestRefused(t *testing.T) {
 	news := 0
 	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, identityDir), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, enroll.IdentityDir), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	open := func() *refused {
@@ -58,7 +59,7 @@ func TestRefusedIsKeptLater(t *testing.T) {
 	if !r.denied(gone, "any") {
 		t.Error("let in because the disk is full")
 	}
-	if err := os.Mkdir(filepath.Join(dir, identityDir), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, enroll.IdentityDir), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	r.take(&nodev1.ReportResponse{})

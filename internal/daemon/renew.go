@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net/http"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/auth"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	clusterv1 "github.com/cloister-dev/cloister/internal/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
@@ -32,7 +31,7 @@ func (m *memberRole) renew(ctx context.Context) {
 	for m.untilRenewal(ctx) {
 		err := m.renewOnce(ctx)
 		if err != nil && ctx.Err() == nil && !time.Now().Before(m.identity.Expires()) {
-			err = m.comeBack(ctx)
+			err = enroll.ComeBack(ctx, m.identity, m.servers())
 		}
 		if err == nil {
 			m.log.InfoContext(ctx, "certificate renewed", slog.Time("until", m.identity.Expires()))
@@ -99,41 +98,10 @@ func (m *memberRole) renewOnce(ctx context.Context) error {
 	defer cancel()
 	resp, err := m.members.Renew(ctx, &clusterv1.RenewRequest{CertificateRequest: request.DER})
 	if answer, ok := errors.AsType[*connect.Error](err); ok {
-		err = kindOf(answer)
+		err = enroll.KindOf(answer)
 	}
 	if err != nil {
 		return fmt.Errorf("renew certificate: %w", err)
-	}
-	return m.identity.Save(request, auth.Grant{CertPEM: resp.GetCertificate(), AuthorityPEM: resp.GetAuthority(), Servers: resp.GetServers()})
-}
-
-// comeBack gets a certificate in place of one that has ended, with which no link can be made: on the port by which machines join,
-// from one server after the other.
-func (m *memberRole) comeBack(ctx context.Context) error {
-	cert, request, err := m.identity.ReadmitRequest()
-	if err != nil {
-		return err
-	}
-	err = sandbox.Unavailablef("no server is known")
-	for _, server := range m.servers() {
-		if err = m.comeBackBy(ctx, server, cert, request); err == nil || errors.Is(err, sandbox.ErrDenied) {
-			return err
-		}
-	}
-	return err
-}
-
-func (m *memberRole) comeBackBy(ctx context.Context, server string, cert []byte, request auth.Request) error {
-	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
-	defer cancel()
-	settings := m.identity.ClientTLS(sandbox.Member{Role: sandbox.RoleServer})
-	settings.Certificates = nil // no handshake takes it
-	transport := &http.Transport{TLSClientConfig: settings, ForceAttemptHTTP2: true}
-	defer transport.CloseIdleConnections()
-	client := clusterv1connect.NewJoinServiceClient(&http.Client{Transport: transport}, "https://"+server)
-	resp, err := client.Readmit(ctx, &clusterv1.ReadmitRequest{Certificate: cert, CertificateRequest: request.DER})
-	if err != nil {
-		return fmt.Errorf("come back by way of %s: %w", server, joinError(err))
 	}
 	return m.identity.Save(request, auth.Grant{CertPEM: resp.GetCertificate(), AuthorityPEM: resp.GetAuthority(), Servers: resp.GetServers()})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/cluster"
 	"github.com/cloister-dev/cloister/internal/controlplane"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/history"
 	"github.com/cloister-dev/cloister/internal/member"
 	"github.com/cloister-dev/cloister/internal/outbound"
@@ -33,7 +34,7 @@ type serverRole struct {
 }
 
 func (d *daemon) buildServer(ctx context.Context) error {
-	if err := refuseMember(d.cfg.DataDir); err != nil {
+	if err := enroll.RefuseMember(d.cfg.DataDir); err != nil {
 		return err
 	}
 	st, err := store.Open(ctx, store.Config{Dir: d.path("server", "store"), Logger: d.log})

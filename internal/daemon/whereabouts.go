@@ -3,9 +3,10 @@ package daemon
 import (
 	"context"
 	"net"
-	"net/netip"
 	"sync/atomic"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 // lookAgain is how often it is seen whether the machine has another address.
@@ -31,7 +32,7 @@ func (w *whereabouts) look() {
 	if w.find == nil {
 		return
 	}
-	if at := w.find(); w.now.Load() == nil || !isLoopback(hostname(at)) {
+	if at := w.find(); w.now.Load() == nil || !socket.IsLoopback(socket.Hostname(at)) {
 		w.now.Store(&at)
 	}
 }
@@ -48,11 +49,6 @@ func (w *whereabouts) follow(ctx context.Context) {
 			w.look()
 		}
 	}
-}
-
-func isLoopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return err == nil && a.IsLoopback()
 }
 
 // withPort returns the host of a HOST:PORT with the port of another one; empty where either has none.

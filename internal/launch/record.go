@@ -1,7 +1,8 @@
 // Package launch has machines become a cluster that are started with one phrase, in any order and before there is a server: what a machine was launched as, whom
 // it waits for, and how it gets into the cluster once that is there.
 //
-// It decides nothing alone that a server has a say in: Decide says whether this machine founds the cluster, waits, or may ask to join; the server then lets it in.
+// It decides nothing alone that a server has a say in: Decide says whether this machine founds the cluster, waits, or may ask to join; the server then lets it in. Run does that
+// before the daemon starts, which has a Circle from then on. Circle.mu guards the record, and is held while that is written.
 package launch
 
 import (

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/fleet"
 )
 
@@ -98,7 +98,7 @@ func (w *worker) join(ctx context.Context) error {
 	if j == nil {
 		return errors.New("nobody says where")
 	}
-	_, err := daemon.Join(ctx, w.cfg, daemon.JoinOptions{
+	_, err := enroll.Join(ctx, w.cfg, enroll.JoinOptions{
 		Server: j.Server, Token: j.Token, Role: j.Role, Name: j.Name, Address: j.Address, Version: w.version, Notify: w.say,
 	})
 	return err

@@ -5,14 +5,14 @@ import (
 	"fmt"
 
 	"github.com/cloister-dev/cloister/internal/client"
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 // refuseBusy refuses to end what runs on the machine. A daemon that does not run says nothing of it, one that still waits for a cluster has nothing, and what is paused on a
 // node may have copies elsewhere, of which its server knows.
 func (w *worker) refuseBusy(ctx context.Context) error {
-	standing, err := daemon.StandingOf(w.cfg.DataDir)
+	standing, err := enroll.StandingOf(w.cfg.DataDir)
 	if err != nil || w.request.Force || !standing.Running || standing.Role == "" || standing.Role == sandbox.RoleProxy {
 		return err
 	}

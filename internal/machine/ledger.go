@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/durable"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/fleet"
 )
 
@@ -146,7 +147,7 @@ func (w *worker) nothingLeft(made []string) error {
 			left = append(left, name)
 		}
 	}
-	if standing, err := daemon.StandingOf(w.cfg.DataDir); err != nil || standing.Running || standing.Role != "" {
+	if standing, err := enroll.StandingOf(w.cfg.DataDir); err != nil || standing.Running || standing.Role != "" {
 		left = append(left, "a daemon")
 	}
 	if len(left) > 0 {

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/fleet"
 	"github.com/cloister-dev/cloister/internal/install"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -24,7 +26,7 @@ import (
 
 // look says what the machine is. It changes nothing.
 func (w *worker) look(ctx context.Context) (*fleet.Facts, error) {
-	standing, err := daemon.StandingOf(w.cfg.DataDir)
+	standing, err := enroll.StandingOf(w.cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +178,7 @@ func foreign(settingsFile string) string {
 }
 
 // stale reports whether a daemon runs a program that was replaced since, or began before its settings were written.
-func stale(h *daemon.Holder, settingsFile string) bool {
+func stale(h *datadir.Holder, settingsFile string) bool {
 	running, err1 := os.Stat("/proc/" + strconv.Itoa(h.PID) + "/exe")
 	installed, err2 := os.Stat(fleet.Program)
 	if err1 == nil && err2 == nil && !os.SameFile(running, installed) {
@@ -197,7 +199,7 @@ func (w *worker) takenPorts(ctx context.Context) []install.Finding {
 			wanted = append(wanted, l)
 		}
 	}
-	own, running := daemon.HolderOf(w.cfg.DataDir)
+	own, running := datadir.HolderOf(w.cfg.DataDir)
 	if !running {
 		own.PID = 0
 	}

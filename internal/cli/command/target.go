@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/reach"
 )
 
@@ -182,7 +183,7 @@ func (t *Target) ToSocket() bool {
 
 // Node returns the id of the node that runs on this machine, "" where none does.
 func (t *Target) Node() string {
-	h, running := daemon.HolderOf(t.DataDir)
+	h, running := datadir.HolderOf(t.DataDir)
 	if !running {
 		return ""
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/bench"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
 )
 
 func (mc machineCommands) benchCommand() *cobra.Command {
@@ -36,7 +36,7 @@ func (mc machineCommands) benchCommand() *cobra.Command {
 				return err
 			}
 			cfg.FileBytes, cfg.Progress, cfg.DataDir, cfg.Version = mib<<20, mc.Err, mc.Target.DataDir, mc.Version
-			if h, held := daemon.HolderOf(cfg.DataDir); held {
+			if h, held := datadir.HolderOf(cfg.DataDir); held {
 				cfg.DaemonPID = h.PID
 			}
 			report, err := bench.Run(c.Context(), cfg, chosen)

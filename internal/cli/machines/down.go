@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
 )
 
 func (mc machineCommands) downCommand() *cobra.Command {
@@ -90,7 +91,7 @@ func (mc machineCommands) confirmPurge(ctx context.Context, dir string, sure boo
 
 // stopDaemon ends the daemon that holds dir, by force after wait, and reports whether there was one.
 func stopDaemon(ctx context.Context, dir string, wait time.Duration) (bool, error) {
-	h, held := daemon.HolderOf(dir)
+	h, held := datadir.HolderOf(dir)
 	if !held {
 		return false, nil
 	}
@@ -124,7 +125,7 @@ func waitFree(ctx context.Context, dir string) bool {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if _, held := daemon.HolderOf(dir); !held {
+		if _, held := datadir.HolderOf(dir); !held {
 			return true
 		}
 		select {

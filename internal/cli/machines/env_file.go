@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/inventory"
 )
 
@@ -52,7 +53,7 @@ func (mc machineCommands) useEnvFile(c *cobra.Command, name string, compute bool
 }
 
 // joinByEnvFile takes from an env file where to join and by which token; what the command says itself holds.
-func (mc machineCommands) joinByEnvFile(c *cobra.Command, name string, o *daemon.JoinOptions) error {
+func (mc machineCommands) joinByEnvFile(c *cobra.Command, name string, o *enroll.JoinOptions) error {
 	env, err := mc.useEnvFile(c, name, true)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 )
 
 // ownAddress returns an address of the machine that the test runs on, which is not loopback.
@@ -47,7 +47,7 @@ func TestEnvFileSettles(t *testing.T) {
 	a := &command.App{Environ: []string{"CLOISTER_DATA_DIR=" + t.TempDir(), "CLOISTER_LOG_LEVEL=error"}, Err: &said}
 	c := &cobra.Command{}
 	config.Flags(c.Flags())
-	var o daemon.JoinOptions
+	var o enroll.JoinOptions
 	if err := (machineCommands{a}).joinByEnvFile(c, file, &o); err != nil {
 		t.Fatal(err)
 	}

@@ -14,12 +14,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 )
 
 func (mc machineCommands) joinCommand() *cobra.Command {
 	var detach, noStart bool
 	var envFile string
-	var o daemon.JoinOptions
+	var o enroll.JoinOptions
 	c := &cobra.Command{
 		Use: "join SERVER --token TOKEN", Short: "Make this machine a member of a cluster, and run its part",
 		Args: func(c *cobra.Command, args []string) error {
@@ -74,7 +75,7 @@ type startFlags struct {
 	replace bool
 }
 
-func (mc machineCommands) join(c *cobra.Command, o daemon.JoinOptions, f startFlags) error {
+func (mc machineCommands) join(c *cobra.Command, o enroll.JoinOptions, f startFlags) error {
 	cfg, err := config.Load(c.Flags(), mc.Environ)
 	if err != nil {
 		return &command.UsageError{Err: err}
@@ -92,7 +93,7 @@ func (mc machineCommands) join(c *cobra.Command, o daemon.JoinOptions, f startFl
 		return errors.New("`cloister join` keeps an identity in " + cfg.DataDir + " and makes network namespaces: run it as root (sudo cloister join)")
 	}
 	o.Version, o.Notify = mc.Version, func(message string) { _, _ = fmt.Fprintln(mc.Err, message) }
-	m, err := daemon.Join(c.Context(), cfg, o)
+	m, err := enroll.Join(c.Context(), cfg, o)
 	if err != nil {
 		return err
 	}

@@ -19,11 +19,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/launch"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 // launchFlags are those of `cloister launch` beside the settings.
 type launchFlags struct {
-	daemon.LaunchOptions
+	launch.Options
 	detach, events bool
 }
 
@@ -66,7 +69,7 @@ func (mc machineCommands) launch(c *cobra.Command, f launchFlags) error {
 		f.Token = config.JoinToken(mc.Environ)
 	}
 	args := mc.Args
-	if !daemon.WasLaunched(cfg.DataDir) {
+	if !launch.WasLaunched(cfg.DataDir) {
 		made, err := mc.newToken(&f)
 		if err != nil {
 			return err
@@ -74,7 +77,7 @@ func (mc machineCommands) launch(c *cobra.Command, f launchFlags) error {
 		args = slices.Concat(args, made)
 	}
 	f.Version, f.LogTo = mc.Version, mc.Err
-	if _, runs := daemon.HolderOf(cfg.DataDir); runs && !f.events {
+	if _, runs := datadir.HolderOf(cfg.DataDir); runs && !f.events {
 		return mc.launchAgain(c.Context(), cfg, &f)
 	}
 	if f.detach && !f.events {
@@ -94,24 +97,24 @@ func (mc machineCommands) newToken(f *launchFlags) ([]string, error) {
 		return nil, &command.UsageError{Err: errors.New("launch: want --token TOKEN, the one that the other machines are launched with")}
 	}
 	f.Token = strings.ToLower(rand.Text())
-	_, _ = fmt.Fprintf(mc.Err, "launch the other machines with another --id each:\n\n  sudo cloister launch --id 2 --token %s --detach %s\n\n", f.Token, daemon.OwnAddress())
+	_, _ = fmt.Fprintf(mc.Err, "launch the other machines with another --id each:\n\n  sudo cloister launch --id 2 --token %s --detach %s\n\n", f.Token, socket.OwnAddress(socket.Somewhere))
 	return []string{"--token=" + f.Token}, nil
 }
 
 // launchAgain tells of a machine that runs already, and has it dial further hosts.
 func (mc machineCommands) launchAgain(ctx context.Context, cfg *config.Config, f *launchFlags) error {
-	if err := daemon.CheckLaunch(cfg, f.LaunchOptions); err != nil {
+	if err := launch.Check(cfg, f.Options); err != nil {
 		return err
 	}
 	if len(f.Hosts) > 0 {
-		if err := daemon.ChangeTargets(ctx, cfg, client.ChangeTargets{Connect: f.Hosts}); err != nil {
+		if err := launch.ChangeTargets(ctx, cfg, client.ChangeTargets{Connect: f.Hosts}); err != nil {
 			return err
 		}
 	}
 	again := false
 	if f.Token != "" {
 		var err error
-		if again, err = daemon.Readmit(ctx, cfg, f.LaunchOptions); err != nil {
+		if again, err = launch.Readmit(ctx, cfg, f.Options); err != nil {
 			return err
 		}
 	}
@@ -144,13 +147,17 @@ func (mc machineCommands) launchHere(c *cobra.Command, cfg *config.Config, f *la
 		defer func() { _ = pipe.Close() }() // read until then
 		tell = sendEvents(pipe)
 	}
-	f.Tell = func(e daemon.Event) {
+	f.Tell = func(waits string) {
+		e := daemon.Event{Waits: waits}
 		if err := rememberStart(c, cfg, daemon.Roles{Node: true}); err != nil { // it may be long before it is ready
 			e.Message = err.Error()
 		}
 		tell(e)
 	}
-	roles, err := daemon.Launch(c.Context(), cfg, f.LaunchOptions)
+	if err := launch.Run(c.Context(), cfg, f.Options); err != nil {
+		return err
+	}
+	roles, err := daemon.RolesOf(cfg)
 	if err != nil {
 		return err
 	}

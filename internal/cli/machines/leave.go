@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/enroll"
 )
 
 func (mc machineCommands) leaveCommand() *cobra.Command {
@@ -38,7 +39,7 @@ func (mc machineCommands) leaveCommand() *cobra.Command {
 		if os.Geteuid() != 0 {
 			return errors.New("`cloister leave` ends processes of root: run it as root (sudo cloister leave)")
 		}
-		m, err := daemon.Leave(c.Context(), cfg, force)
+		m, err := enroll.Leave(c.Context(), cfg, force)
 		if err != nil {
 			return err
 		}

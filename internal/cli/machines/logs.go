@@ -16,7 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/cli/sandboxes"
 	"github.com/cloister-dev/cloister/internal/config"
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
 )
 
 func (mc machineCommands) logsCommand() *cobra.Command {
@@ -104,7 +104,7 @@ const ownUnit = "cloister.service"
 // logOf finds the log of the daemon that runs on a data directory, or that ran there last.
 func logOf(dir string) (logPlace, error) {
 	file := filepath.Join(dir, "cloister.log")
-	last, runs := daemon.HolderOf(dir)
+	last, runs := datadir.HolderOf(dir)
 	if runs && last.PID > 0 {
 		return logOfProcess(last.PID)
 	}

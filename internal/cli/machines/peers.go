@@ -18,7 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
-	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/reach"
 )
 
@@ -43,7 +43,7 @@ func machineAt(ctx context.Context, socket string) (client.Machine, error) {
 // whyStopped has the error of asking this machine say why no daemon answers.
 func whyStopped(err error, dataDir string) error {
 	if away, ok := errors.AsType[*reach.UnreachableError](err); ok {
-		away.Why = daemon.WhyStopped(dataDir)
+		away.Why = launch.WhyStopped(dataDir)
 	}
 	return err
 }
@@ -80,7 +80,7 @@ func (mc machineCommands) targetsCommand(c *cobra.Command, change func(hosts []s
 		if os.Geteuid() != 0 {
 			return fmt.Errorf("`%s` changes what this machine keeps in %s: run it as root (sudo %s)", c.CommandPath(), cfg.DataDir, c.CommandPath())
 		}
-		return daemon.ChangeTargets(c.Context(), cfg, change(hosts))
+		return launch.ChangeTargets(c.Context(), cfg, change(hosts))
 	}
 	return c
 }

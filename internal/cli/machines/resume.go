@@ -15,6 +15,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
+	"github.com/cloister-dev/cloister/internal/launch"
 )
 
 // lastStart is how the daemon of a data directory was started last. It is kept there, for root alone: settings may be secrets.
@@ -28,7 +31,7 @@ type lastStart struct {
 // rememberStart has `cloister resume` start the daemon as it is started now. The daemon holds the data directory.
 func rememberStart(c *cobra.Command, cfg *config.Config, r daemon.Roles) error {
 	last := lastStart{Command: startsRoles(r), Settings: slices.DeleteFunc(settingArgs(c), func(arg string) bool { return strings.HasPrefix(arg, "--output=") })}
-	if daemon.WasLaunched(cfg.DataDir) {
+	if launch.WasLaunched(cfg.DataDir) {
 		last.Command = "launch"
 	}
 	var err error
@@ -76,7 +79,7 @@ func (mc machineCommands) resumeCommand() *cobra.Command {
 		if os.Geteuid() != 0 {
 			return errors.New("`cloister resume` makes network namespaces and cgroups: run it as root (sudo cloister resume)")
 		}
-		if h, runs := daemon.HolderOf(cfg.DataDir); runs {
+		if h, runs := datadir.HolderOf(cfg.DataDir); runs {
 			_, _ = fmt.Fprintf(mc.Err, "process %d runs already on %s\n", h.PID, cfg.DataDir)
 			return nil
 		}
@@ -99,10 +102,10 @@ func readLastStart(dataDir string) (lastStart, error) {
 	path := filepath.Join(dataDir, daemon.LastStart)
 	text, err := os.ReadFile(path) //nolint:gosec // the user names the directory
 	if errors.Is(err, os.ErrNotExist) {
-		is, err := daemon.StandingOf(dataDir)
+		is, err := enroll.StandingOf(dataDir)
 		switch {
 		case err != nil || is.Role != "":
-		case daemon.WasLaunched(dataDir): // and was refused: it would found a cluster of its own otherwise
+		case launch.WasLaunched(dataDir): // and was refused: it would found a cluster of its own otherwise
 			last.Command = "launch"
 		default:
 			err = &command.StateError{Err: fmt.Errorf("nothing was started on %s yet: `cloister up`, `cloister launch` or `cloister join` does that", dataDir)}

@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/datadir"
 )
 
 // eventsFD is where a detached daemon writes its start-up events, as JSON lines, until it is ready.
@@ -132,7 +133,7 @@ func (mc machineCommands) showStart() func(daemon.Event) {
 
 // startDetached starts the daemon by these arguments in a session of its own, and waits until it is ready or has failed.
 func (mc machineCommands) startDetached(ctx context.Context, cfg *config.Config, args []string) error {
-	if h, held := daemon.HolderOf(cfg.DataDir); held {
+	if h, held := datadir.HolderOf(cfg.DataDir); held {
 		return &command.StateError{Err: fmt.Errorf("data directory %s is in use by process %d since %s; `cloister down --data-dir %s` stops it, and --replace starts anew",
 			cfg.DataDir, h.PID, h.Since.Local().Format(time.DateTime), cfg.DataDir)}
 	}

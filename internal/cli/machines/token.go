@@ -16,8 +16,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
-	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/reach"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 func (mc machineCommands) tokenCommand() *cobra.Command {
@@ -45,7 +45,7 @@ func (mc machineCommands) tokenReplace() *cobra.Command {
 				return local.Check(err)
 			}
 			return mc.Print(map[string]string{"token": phrase}, func(w io.Writer) {
-				command.Row(w, "cloister launch --id N --token "+auth.Quote(phrase)+" --detach "+daemon.OwnAddress())
+				command.Row(w, "cloister launch --id N --token "+auth.Quote(phrase)+" --detach "+socket.OwnAddress(socket.Somewhere))
 			})
 		},
 	}

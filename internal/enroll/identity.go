@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"encoding/json"
@@ -6,18 +6,20 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/durable"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
-// identityDir is the directory, in the data directory, of who a machine that joined is.
-const identityDir = "identity"
+// IdentityDir is the directory, in the data directory, of who a machine that joined is.
+const IdentityDir = "identity"
 
-// choices are what a join said of the machine; later starts take them where no setting says otherwise.
-type choices struct {
+// Choices are what a join said of the machine; later starts take them where no setting says otherwise.
+type Choices struct {
 	Name    string            `json:"name"`
 	Labels  map[string]string `json:"labels,omitempty"`
 	Address string            `json:"address,omitempty"`
@@ -29,10 +31,11 @@ type choices struct {
 	TokenID string `json:"token_id,omitempty"`
 }
 
-func choicesPath(dataDir string) string { return filepath.Join(dataDir, identityDir, "choices.json") }
+func choicesPath(dataDir string) string { return filepath.Join(dataDir, IdentityDir, "choices.json") }
 
-func readChoices(dataDir string) (choices, error) {
-	var c choices
+// ReadChoices returns those of a data directory; the zero value where it has none.
+func ReadChoices(dataDir string) (Choices, error) {
+	var c Choices
 	text, err := os.ReadFile(choicesPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {
 		return c, nil
@@ -46,7 +49,7 @@ func readChoices(dataDir string) (choices, error) {
 	return c, nil
 }
 
-func (c *choices) write(dataDir string) error {
+func (c *Choices) write(dataDir string) error {
 	text, err := json.Marshal(c)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(choicesPath(dataDir)), 0o700)
@@ -60,32 +63,32 @@ func (c *choices) write(dataDir string) error {
 	return nil
 }
 
-// openIdentity returns who the machine is, if it has joined or begun to. Errors: ErrNotFound.
-func openIdentity(dataDir string) (*auth.Identity, error) {
-	return auth.OpenIdentity(filepath.Join(dataDir, identityDir))
+// OpenIdentity returns who the machine is, if it has joined or begun to. Errors: ErrNotFound.
+func OpenIdentity(dataDir string) (*auth.Identity, error) {
+	return auth.OpenIdentity(filepath.Join(dataDir, IdentityDir))
 }
 
-// joinedAs returns the identity of a machine that has joined in a role. Errors: ErrConflict where it has not, with what to do.
-func joinedAs(cfg *config.Config, role sandbox.Role) (*auth.Identity, error) {
-	id, err := openIdentity(cfg.DataDir)
+// JoinedAs returns the identity of a machine that has joined in a role. Errors: ErrConflict where it has not, with what to do.
+func JoinedAs(cfg *config.Config, role sandbox.Role) (*auth.Identity, error) {
+	id, err := OpenIdentity(cfg.DataDir)
 	switch {
-	case errors.Is(err, sandbox.ErrNotFound) && isServer(cfg.DataDir):
+	case errors.Is(err, sandbox.ErrNotFound) && datadir.IsServer(cfg.DataDir):
 		return nil, serverHere(cfg.DataDir)
 	case errors.Is(err, sandbox.ErrNotFound):
 		return nil, sandbox.Conflictf("%s has no identity: this machine has not joined a cluster; `cloister join SERVER --token TOKEN --role %s` does that", cfg.DataDir, role)
 	case err != nil:
 		return nil, err
 	case !id.Joined():
-		return nil, unfinishedJoin()
+		return nil, UnfinishedJoin()
 	case id.Member().Role != role:
 		return nil, sandbox.Conflictf("this machine joined as a %s: `cloister %s` runs it, or `cloister leave` takes it out of the cluster", id.Member().Role, id.Member().Role)
 	}
 	return id, nil
 }
 
-// refuseMember refuses a server on the data directory of a machine that joined another. Errors: ErrConflict.
-func refuseMember(dataDir string) error {
-	id, err := openIdentity(dataDir)
+// RefuseMember refuses a server on the data directory of a machine that joined another. Errors: ErrConflict.
+func RefuseMember(dataDir string) error {
+	id, err := OpenIdentity(dataDir)
 	if errors.Is(err, sandbox.ErrNotFound) {
 		return nil
 	}
@@ -97,13 +100,21 @@ func refuseMember(dataDir string) error {
 		dataDir, role, role)
 }
 
-// isServer reports whether a server, alone or within `cloister up`, has kept something in the data directory.
-func isServer(dataDir string) bool {
-	info, err := os.Stat(filepath.Join(dataDir, "server")) //nolint:gosec // the operator names the directory
-	return err == nil && info.IsDir()
-}
-
 func serverHere(dataDir string) error {
 	return sandbox.Conflictf("%s belongs to a server (`cloister up` or `cloister server`), which has a cluster of its own: "+
 		"`cloister down --purge` removes that with all its sandboxes, or --data-dir names another directory", dataDir)
+}
+
+// Servers are the addresses to try: where the join found one, and those that the servers name.
+func (c *Choices) Servers(id *auth.Identity) []string {
+	all := id.Servers()
+	if c.Server != "" && !slices.Contains(all, c.Server) {
+		all = append([]string{c.Server}, all...)
+	}
+	return all
+}
+
+// UnfinishedJoin is the error for a machine that has only begun to join.
+func UnfinishedJoin() error {
+	return sandbox.Conflictf("this machine has not finished joining: repeat `cloister join` with a token")
 }

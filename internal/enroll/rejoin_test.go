@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"crypto/ecdsa"
@@ -42,7 +42,7 @@ func TestRefusedByTheServer(t *testing.T) {
 		}()
 		c := tls.Client(here, &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{own}, InsecureSkipVerify: true})
 		_, err := c.Read(make([]byte, 1))
-		if got := whyRefused(err); got != want {
+		if got := WhyRefused(err); got != want {
 			t.Errorf("refused %v: %v means %q, want %q", refuse, err, got, want)
 		}
 		_ = here.Close()

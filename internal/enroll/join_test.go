@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	clusterv1 "github.com/cloister-dev/cloister/internal/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -125,14 +126,14 @@ func TestJoinIsSafeToRepeat(t *testing.T) {
 	if again.ID != first.ID || !again.Again || len(d.requests()) != 1 {
 		t.Errorf("the second time: %+v, after %d requests", again, len(d.requests()))
 	}
-	kept, err := readChoices(cfg.DataDir)
+	kept, err := ReadChoices(cfg.DataDir)
 	if err != nil || kept.Labels["rack"] != "b" || kept.Address != "192.0.2.7" {
 		t.Errorf("kept: %+v, %v", kept, err)
 	}
-	if _, err := joinedAs(cfg, sandbox.RoleNode); err != nil {
+	if _, err := JoinedAs(cfg, sandbox.RoleNode); err != nil {
 		t.Error(err)
 	}
-	if err := refuseMember(cfg.DataDir); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "cloister leave") {
+	if err := RefuseMember(cfg.DataDir); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "cloister leave") {
 		t.Errorf("a server on the directory of a node: %v", err)
 	}
 }
@@ -144,7 +145,7 @@ func TestJoinAfterALostAnswer(t *testing.T) {
 	if _, err := Join(t.Context(), cfg, o); !errors.Is(err, sandbox.ErrUnavailable) {
 		t.Fatalf("cut off: %v", err)
 	}
-	if _, err := joinedAs(cfg, sandbox.RoleNode); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "repeat") {
+	if _, err := JoinedAs(cfg, sandbox.RoleNode); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "repeat") {
 		t.Errorf("the role of a join that is not done: %v", err)
 	}
 	d.failWith(nil)
@@ -199,7 +200,7 @@ func TestJoinAfterTheAuthorityWasReplaced(t *testing.T) {
 			t.Errorf("%+v, %v; want %s again", again, err, first.ID)
 		}
 	}
-	if kept, err := readChoices(cfg.DataDir); err != nil || kept.Fingerprint != fresh.authority.Fingerprint() {
+	if kept, err := ReadChoices(cfg.DataDir); err != nil || kept.Fingerprint != fresh.authority.Fingerprint() {
 		t.Errorf("kept: %+v, %v; want the new authority", kept, err)
 	}
 }
@@ -211,11 +212,11 @@ func TestJoinWhileRunning(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	held, err := acquire(t.Context(), cfg.DataDir, "test")
+	held, err := datadir.Acquire(t.Context(), cfg.DataDir, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer held.release()
+	defer held.Release()
 	if m, err := Join(t.Context(), cfg, o); err != nil || !m.Running || m.ID != first.ID {
 		t.Errorf("joined while it runs: %+v, %v", m, err)
 	}

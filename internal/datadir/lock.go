@@ -1,4 +1,4 @@
-package daemon
+package datadir
 
 import (
 	"context"
@@ -24,20 +24,21 @@ type Holder struct {
 	Node sandbox.NodeID `json:"node,omitempty"`
 }
 
-// lock is a held data directory; the kernel frees it when the process ends, however it ends.
-type lock struct {
+// Lock is a held data directory; the kernel frees it when the process ends, however it ends.
+type Lock struct {
 	file   *os.File
-	holder Holder
+	Holder Holder
 }
 
-func lockPath(dir string) string { return filepath.Join(dir, "lock") }
+// LockPath is the file that is locked.
+func LockPath(dir string) string { return filepath.Join(dir, "lock") }
 
-// acquire takes the data directory for this process. When another holds it, the error is ErrConflict and says who.
-func acquire(ctx context.Context, dir, version string) (*lock, error) {
+// Acquire takes the data directory for this process. When another holds it, the error is ErrConflict and says who.
+func Acquire(ctx context.Context, dir, version string) (*Lock, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make data directory: %w", err)
 	}
-	f, err := os.OpenFile(lockPath(dir), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(LockPath(dir), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open lock: %w", err)
 	}
@@ -50,7 +51,7 @@ func acquire(ctx context.Context, dir, version string) (*lock, error) {
 		return nil, sandbox.Conflictf("data directory %s is in use by process %d since %s; `cloister down --data-dir %s` stops it",
 			dir, h.PID, h.Since.Local().Format(time.DateTime), dir)
 	}
-	l := &lock{file: f, holder: Holder{
+	l := &Lock{file: f, Holder: Holder{
 		PID: os.Getpid(), Since: time.Now().UTC().Truncate(time.Second), Version: version, Node: readHolder(dir).Node,
 	}}
 	if err := l.write(); err != nil {
@@ -86,14 +87,14 @@ func flock(ctx context.Context, f *os.File, dir string) error {
 // alive reports whether a process exists.
 func alive(pid int) bool { return pid > 0 && !errors.Is(unix.Kill(pid, 0), unix.ESRCH) }
 
-// nameNode adds the node's id to what the lock says of its holder.
-func (l *lock) nameNode(id sandbox.NodeID) error {
-	l.holder.Node = id
+// NameNode adds the node's id to what the lock says of its holder.
+func (l *Lock) NameNode(id sandbox.NodeID) error {
+	l.Holder.Node = id
 	return l.write()
 }
 
-func (l *lock) write() error {
-	text, err := json.Marshal(l.holder)
+func (l *Lock) write() error {
+	text, err := json.Marshal(l.Holder)
 	if err == nil {
 		_, err = l.file.WriteAt(text, 0) // over what is there: on a full disk nothing new could be had
 	}
@@ -106,11 +107,12 @@ func (l *lock) write() error {
 	return nil
 }
 
-func (l *lock) release() { _ = l.file.Close() } // closing drops the lock; nothing else can be done about an error
+// Release frees the directory.
+func (l *Lock) Release() { _ = l.file.Close() } // closing drops the lock; nothing else can be done about an error
 
 // HolderOf says who holds the data directory now; false means that nobody does, and then who did last, as far as that is known.
 func HolderOf(dir string) (Holder, bool) {
-	f, err := os.Open(lockPath(dir))
+	f, err := os.Open(LockPath(dir))
 	if err != nil {
 		return Holder{}, false
 	}
@@ -124,7 +126,7 @@ func HolderOf(dir string) (Holder, bool) {
 // readHolder returns what the lock file says; a half-written one gives a zero Holder.
 func readHolder(dir string) Holder {
 	var h Holder
-	if text, err := os.ReadFile(lockPath(dir)); err == nil {
+	if text, err := os.ReadFile(LockPath(dir)); err == nil {
 		_ = json.Unmarshal(text, &h)
 	}
 	return h

@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"context"
@@ -24,46 +24,42 @@ type rejoin struct {
 
 // serveRejoin makes the running role a member again where the servers let it in no more. One that has a link needs no token, and
 // answers ErrConflict.
-func (d *daemon) serveRejoin(w http.ResponseWriter, r *http.Request) {
+func (m *Running) serveRejoin(w http.ResponseWriter, r *http.Request) {
 	var ask rejoin
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxMemberAnswer)).Decode(&ask); err != nil {
 		answerMember(w, sandbox.Invalidf("not a join: %v", err))
 		return
 	}
-	answerMember(w, d.rejoin(r.Context(), ask))
+	answerMember(w, m.rejoin(r.Context(), ask))
 }
 
-func (d *daemon) rejoin(ctx context.Context, ask rejoin) error {
-	m := d.member
-	if m.link.Connected() {
-		return sandbox.Conflictf("%s is a member, and has a link to a server", m.identity.Member())
+func (m *Running) rejoin(ctx context.Context, ask rejoin) error {
+	if m.Connected() {
+		return sandbox.Conflictf("%s is a member, and has a link to a server", m.Identity.Member())
 	}
 	token, err := auth.ParseJoinToken(ask.Token)
 	if err != nil {
 		return err
 	}
-	kept, err := readChoices(d.cfg.DataDir)
+	kept, err := ReadChoices(m.DataDir)
 	if err != nil {
 		return err
 	}
 	kept.Server, kept.TokenID = ask.Server, token.ID
-	j := &join{dataDir: d.cfg.DataDir, server: ask.Server, role: m.identity.Member().Role, token: token, choices: kept, identity: m.identity}
-	if d.launched != nil {
-		j.number = d.launched.Number
-	}
-	if err := j.same(ctx, m.identity, kept); err != nil {
+	j := &join{dataDir: m.DataDir, server: ask.Server, role: m.Identity.Member().Role, token: token, choices: kept, identity: m.Identity, number: m.Number}
+	if err := j.same(ctx, m.Identity, kept); err != nil {
 		return err
 	}
 	j.choices.Fingerprint = token.Fingerprint
-	return j.ask(ctx, d.version)
+	return j.ask(ctx, m.Version)
 }
 
 // refusedText is told of a member that was removed.
 const refusedText = "the servers let this machine in no more: it was removed from the cluster; `cloister join` with a new token makes it a member again, or `cloister launch` with the one that it was launched with"
 
-// whyRefused says whether the servers refuse a member, by the error of its last attempt to reach one. crypto/tls has no type for
+// WhyRefused says whether the servers refuse a member, by the error of its last attempt to reach one. crypto/tls has no type for
 // the alert that a refused certificate gets.
-func whyRefused(err error) string {
+func WhyRefused(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" && op.Err.Error() == tls.AlertError(badCertificate).Error() {
 		return refusedText
 	}

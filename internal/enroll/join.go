@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"context"
@@ -11,10 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	clusterv1 "github.com/cloister-dev/cloister/internal/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -64,20 +63,29 @@ func Join(ctx context.Context, cfg *config.Config, o JoinOptions) (Joined, error
 	if err != nil {
 		return Joined{}, err
 	}
-	held, err := acquire(ctx, cfg.DataDir, o.Version)
+	held, err := datadir.Acquire(ctx, cfg.DataDir, o.Version)
 	if err != nil {
 		return j.running(ctx, err)
 	}
-	defer held.release()
+	defer held.Release()
 	return j.run(ctx, cfg, held, o)
 }
 
+// JoinHeld is Join for a caller that holds the data directory.
+func JoinHeld(ctx context.Context, cfg *config.Config, held *datadir.Lock, o JoinOptions) error {
+	j, err := newJoin(cfg, o)
+	if err == nil {
+		_, err = j.run(ctx, cfg, held, o)
+	}
+	return err
+}
+
 // run joins a machine whose data directory is held.
-func (j *join) run(ctx context.Context, cfg *config.Config, held *lock, o JoinOptions) (Joined, error) {
-	if isServer(cfg.DataDir) {
+func (j *join) run(ctx context.Context, cfg *config.Config, held *datadir.Lock, o JoinOptions) (Joined, error) {
+	if datadir.IsServer(cfg.DataDir) {
 		return Joined{}, serverHere(cfg.DataDir)
 	}
-	if err := j.open(ctx, held.holder.Node); err != nil {
+	if err := j.open(ctx, held.Holder.Node); err != nil {
 		return Joined{}, err
 	}
 	valid := j.identity.Joined() && time.Now().Before(j.identity.Expires())
@@ -110,7 +118,7 @@ type join struct {
 	server  string
 	role    sandbox.Role
 	token   auth.JoinToken
-	choices choices
+	choices Choices
 	// name is the one that was asked for; empty where none was.
 	name     string
 	identity *auth.Identity
@@ -143,7 +151,7 @@ func newJoin(cfg *config.Config, o JoinOptions) (*join, error) {
 	if err != nil {
 		return nil, err
 	}
-	j.choices = choices{Name: cfg.NodeName, Labels: labels, Address: cfg.NodeAddress, Fingerprint: token.Fingerprint, Server: j.server, TokenID: token.ID}
+	j.choices = Choices{Name: cfg.NodeName, Labels: labels, Address: cfg.NodeAddress, Fingerprint: token.Fingerprint, Server: j.server, TokenID: token.ID}
 	if o.Name != "" {
 		j.choices.Name, j.name = o.Name, o.Name
 	}
@@ -171,14 +179,14 @@ func (j *join) running(ctx context.Context, busy error) (Joined, error) {
 	if !errors.Is(busy, sandbox.ErrConflict) {
 		return Joined{}, busy
 	}
-	id, err := openIdentity(j.dataDir)
+	id, err := OpenIdentity(j.dataDir)
 	if err != nil {
-		if isServer(j.dataDir) {
+		if datadir.IsServer(j.dataDir) {
 			return Joined{}, serverHere(j.dataDir)
 		}
 		return Joined{}, busy
 	}
-	kept, err := readChoices(j.dataDir)
+	kept, err := ReadChoices(j.dataDir)
 	if err != nil {
 		return Joined{}, err
 	}
@@ -200,7 +208,7 @@ func (j *join) running(ctx context.Context, busy error) (Joined, error) {
 }
 
 // same refuses an identity of another cluster or role. Errors: ErrConflict.
-func (j *join) same(ctx context.Context, id *auth.Identity, kept choices) error {
+func (j *join) same(ctx context.Context, id *auth.Identity, kept Choices) error {
 	if kept.Fingerprint != j.token.Fingerprint && !j.replaced(ctx, id) {
 		return sandbox.Conflictf("this machine is %s of another cluster (authority %.8s…, the token is for %.8s…): `cloister leave` takes it out of that one, "+
 			"or --data-dir names a directory for a second member", id.Member(), kept.Fingerprint, j.token.Fingerprint)
@@ -229,9 +237,9 @@ func (j *join) replaced(ctx context.Context, id *auth.Identity) bool {
 // open takes up the identity that an earlier attempt began with, or begins with one. Key and id are on the disk before
 // the server is asked: an answer that is lost then means nothing.
 func (j *join) open(ctx context.Context, known sandbox.NodeID) error {
-	id, err := openIdentity(j.dataDir)
+	id, err := OpenIdentity(j.dataDir)
 	if err == nil {
-		kept, err := readChoices(j.dataDir)
+		kept, err := ReadChoices(j.dataDir)
 		if err != nil {
 			return err
 		}
@@ -242,7 +250,7 @@ func (j *join) open(ctx context.Context, known sandbox.NodeID) error {
 			return other
 		}
 		// An attempt elsewhere, or as something else, that came to nothing.
-		if err := auth.Remove(filepath.Join(j.dataDir, identityDir)); err != nil {
+		if err := auth.Remove(filepath.Join(j.dataDir, IdentityDir)); err != nil {
 			return err
 		}
 	} else if !errors.Is(err, sandbox.ErrNotFound) {
@@ -251,14 +259,14 @@ func (j *join) open(ctx context.Context, known sandbox.NodeID) error {
 	member := sandbox.Member{Role: j.role, ID: string(sandbox.NewNodeID())}
 	if j.role == sandbox.RoleNode {
 		// What an earlier node of this directory left on the machine carries its id.
-		if left, err := nodeToPurge(ctx, j.dataDir, known); err == nil && left != "" {
+		if left, err := datadir.NodeID(ctx, j.dataDir, known); err == nil && left != "" {
 			member.ID = string(left)
 		}
 	}
 	if err := j.choices.write(j.dataDir); err != nil {
 		return err
 	}
-	j.identity, err = auth.NewIdentity(filepath.Join(j.dataDir, identityDir), member)
+	j.identity, err = auth.NewIdentity(filepath.Join(j.dataDir, IdentityDir), member)
 	return err
 }
 
@@ -320,66 +328,4 @@ func roleToWire(r sandbox.Role) clusterv1.Role {
 		return clusterv1.Role_ROLE_SERVER
 	}
 	return clusterv1.Role_ROLE_UNSPECIFIED
-}
-
-// joinError says which it was: nobody there, the wrong server, or what the right one answered.
-func joinError(err error) error {
-	if errors.Is(err, sandbox.ErrDenied) {
-		return denied(err)
-	}
-	if _, ok := errors.AsType[*net.OpError](err); ok {
-		return sandbox.Unavailablef("nobody answers there (%v): is the address right, does the server run, and is its cluster port open to this machine?", rootCause(err))
-	}
-	if errors.Is(err, http.ErrSchemeMismatch) {
-		return sandbox.Unavailablef("what answers there does not speak TLS: want the server's cluster port, which is %s by default", defaultClusterPort)
-	}
-	answer, ok := errors.AsType[*connect.Error](err)
-	if !ok {
-		return err
-	}
-	return kindOf(answer)
-}
-
-// denied is the reason why the handshake was refused, without what net/http puts around it.
-func denied(err error) error {
-	why := err
-	for e := err; e != nil && e != sandbox.ErrDenied; e = errors.Unwrap(e) { //nolint:errorlint // the end of the chain is the kind itself
-		if errors.Is(e, sandbox.ErrDenied) {
-			why = e
-		}
-	}
-	return why
-}
-
-// rootCause is the innermost error.
-func rootCause(err error) error {
-	for {
-		next := errors.Unwrap(err)
-		if next == nil {
-			return err
-		}
-		err = next
-	}
-}
-
-// kindOf gives what a server answered its kind.
-func kindOf(answer *connect.Error) error {
-	text := answer.Message()
-	switch answer.Code() { //nolint:exhaustive // the rest has no kind
-	case connect.CodePermissionDenied, connect.CodeUnauthenticated:
-		return sandbox.Deniedf("%s", text)
-	case connect.CodeFailedPrecondition, connect.CodeAlreadyExists:
-		return sandbox.Conflictf("%s", text)
-	case connect.CodeInvalidArgument:
-		return sandbox.Invalidf("%s", text)
-	case connect.CodeUnimplemented:
-		return sandbox.Unsupportedf("%s", text)
-	case connect.CodeNotFound:
-		return sandbox.NotFoundf("%s", text)
-	case connect.CodeResourceExhausted:
-		return sandbox.Exhaustedf("%s", text)
-	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
-		return sandbox.Unavailablef("%s", text)
-	}
-	return answer
 }

@@ -1,4 +1,4 @@
-package daemon
+package launch
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"sync"
@@ -16,13 +17,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/gossip"
-	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
-// circleRole is a machine's part among all that were launched with the same token. A machine that was not launched has none.
-type circleRole struct {
+// Circle is a machine's part among all that were launched with the same token. A machine that was not launched has none.
+type Circle struct {
 	path    string
 	port    string
 	circle  *gossip.Circle
@@ -30,25 +32,25 @@ type circleRole struct {
 	log     *slog.Logger
 	// identity signs what the machine says; nil while it is no member.
 	identity *auth.Identity
-	// say returns what the machine says of itself now, but for its number.
-	say func() gossip.Notice
+	// Say returns what the machine says of itself now, but for its number.
+	Say func() gossip.Notice
 	// address returns by which others reach the machine now, and at is what they were told last.
 	address func() string
 	at      string
 
 	mu     sync.Mutex
-	record launch.Record
+	record Record
 }
 
 // kept returns what the machine was launched as.
-func (c *circleRole) kept() launch.Record {
+func (c *Circle) kept() Record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.record
 }
 
-// openCircle begins to listen for other machines.
-func openCircle(cfg *config.Config, r launch.Record, log *slog.Logger, identity *auth.Identity) (*circleRole, error) {
+// OpenCircle begins to listen for other machines.
+func OpenCircle(cfg *config.Config, r Record, log *slog.Logger, identity *auth.Identity) (*Circle, error) {
 	key, err := r.Key.For("gossip")
 	if err != nil {
 		return nil, err
@@ -66,12 +68,12 @@ func openCircle(cfg *config.Config, r launch.Record, log *slog.Logger, identity 
 	if err != nil {
 		return nil, err
 	}
-	role := &circleRole{
-		path: launchPath(cfg.DataDir), port: port, circle: c, targets: gossip.NewTargets(c, r.Targets, r.Learned), log: log, identity: identity, record: r,
+	role := &Circle{
+		path: Path(cfg.DataDir), port: port, circle: c, targets: gossip.NewTargets(c, r.Targets, r.Learned), log: log, identity: identity, record: r,
 		address: address, at: settings.Advertise,
 	}
 	if len(r.Others) > 0 { // the token is being replaced
-		if err := role.goBy(r.Ring()); err != nil {
+		if err := role.GoBy(r.Ring()); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}
@@ -81,23 +83,23 @@ func openCircle(cfg *config.Config, r launch.Record, log *slog.Logger, identity 
 // circleAddress is the address by which others are to reach this machine: that of the settings, else the one on its way to the first target.
 func circleAddress(cfg *config.Config, targets []string) string {
 	for _, set := range []string{cfg.NodeAddress, cfg.ClusterAdvertise} {
-		if a, err := netip.ParseAddr(hostname(set)); err == nil {
+		if a, err := netip.ParseAddr(socket.Hostname(set)); err == nil {
 			return a.String()
 		}
 	}
 	for _, t := range targets {
-		if a, err := netip.ParseAddr(hostname(t)); err == nil && !a.IsLoopback() {
-			return ownAddress(t)
+		if a, err := netip.ParseAddr(socket.Hostname(t)); err == nil && !a.IsLoopback() {
+			return socket.OwnAddress(t)
 		}
 	}
-	return ownAddress(somewhere)
+	return socket.OwnAddress(socket.Somewhere)
 }
 
 // tellEvery is how often it is looked whether the machine has something new to say, and somebody new to remember.
 const tellEvery = 500 * time.Millisecond
 
-// run dials and tells until ctx ends.
-func (c *circleRole) run(ctx context.Context) {
+// Run dials and tells until ctx ends.
+func (c *Circle) Run(ctx context.Context) {
 	var dialing sync.WaitGroup
 	defer dialing.Wait()
 	dialing.Go(func() { c.targets.Run(ctx) })
@@ -108,7 +110,7 @@ func (c *circleRole) run(ctx context.Context) {
 	var by string
 	for {
 		c.move(ctx)
-		now := c.say()
+		now := c.Say()
 		now.Number = number
 		serial := ""
 		if c.identity != nil {
@@ -130,9 +132,9 @@ func (c *circleRole) run(ctx context.Context) {
 }
 
 // move tells others where the machine is once that has changed.
-func (c *circleRole) move(ctx context.Context) {
+func (c *Circle) move(ctx context.Context) {
 	now := c.address()
-	if now == c.at || isLoopback(now) { // it may have none for a moment
+	if now == c.at || socket.IsLoopback(now) { // it may have none for a moment
 		return
 	}
 	c.log.InfoContext(ctx, "this machine has another address", slog.String("before", c.at), slog.String("now", now))
@@ -144,7 +146,7 @@ func (c *circleRole) move(ctx context.Context) {
 }
 
 // remember keeps the addresses of others, for a start without the targets.
-func (c *circleRole) remember(ctx context.Context) {
+func (c *Circle) remember(ctx context.Context) {
 	learned := c.targets.Learned()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,8 +159,8 @@ func (c *circleRole) remember(ctx context.Context) {
 	}
 }
 
-// servers are the addresses of servers that members have told of.
-func (c *circleRole) servers() []string {
+// Servers are the addresses of servers that members have told of.
+func (c *Circle) Servers() []string {
 	var out []string
 	for _, p := range c.circle.Peers() {
 		if p.Member.Role == sandbox.RoleServer {
@@ -169,7 +171,7 @@ func (c *circleRole) servers() []string {
 }
 
 // change changes whom the machine dials.
-func (c *circleRole) change(ask client.ChangeTargets) error {
+func (c *Circle) change(ask client.ChangeTargets) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := c.record
@@ -184,7 +186,7 @@ func (c *circleRole) change(ask client.ChangeTargets) error {
 	return nil
 }
 
-func changeTargets(r *launch.Record, ask client.ChangeTargets, port string) error {
+func changeTargets(r *Record, ask client.ChangeTargets, port string) error {
 	r.Learned = slices.Clone(r.Learned)
 	had, err := hostPorts(r.Targets, port) // an earlier version kept them as they were written
 	if err != nil {
@@ -218,10 +220,10 @@ func hostPorts(hosts []string, port string) ([]string, error) {
 
 // ChangeTargets changes whom the machine of a data directory dials, whether it runs or not. Errors: ErrNotFound where it was not launched, or a host is no target.
 func ChangeTargets(ctx context.Context, cfg *config.Config, ask client.ChangeTargets) error {
-	if _, running := HolderOf(cfg.DataDir); running {
-		return client.NewLocal((&daemon{cfg: cfg}).path("cloister.sock")).ChangeTargets(ctx, ask)
+	if _, running := datadir.HolderOf(cfg.DataDir); running {
+		return client.NewLocal(datadir.SocketPath(cfg.DataDir)).ChangeTargets(ctx, ask)
 	}
-	r, err := launch.Read(launchPath(cfg.DataDir))
+	r, err := Read(Path(cfg.DataDir))
 	if err != nil {
 		return err
 	}
@@ -229,11 +231,11 @@ func ChangeTargets(ctx context.Context, cfg *config.Config, ask client.ChangeTar
 	if err := changeTargets(&r, ask, port); err != nil {
 		return err
 	}
-	return r.Write(launchPath(cfg.DataDir))
+	return r.Write(Path(cfg.DataDir))
 }
 
-// serveTargets takes ChangeTargets; c is nil on a machine that was not launched.
-func (c *circleRole) serveTargets(w http.ResponseWriter, r *http.Request) {
+// ServeTargets takes ChangeTargets; c is nil on a machine that was not launched.
+func (c *Circle) ServeTargets(w http.ResponseWriter, r *http.Request) {
 	var ask client.ChangeTargets
 	err := exchange.Read(w, r, &ask)
 	if err == nil && c == nil {
@@ -249,8 +251,8 @@ func (c *circleRole) serveTargets(w http.ResponseWriter, r *http.Request) {
 	_ = exchange.Empty(w) // who has gone needs no answer
 }
 
-// describe adds what the machine knows of others.
-func (c *circleRole) describe(m *client.Machine) {
+// Describe adds what the machine knows of others.
+func (c *Circle) Describe(m *client.Machine) {
 	if c == nil {
 		return
 	}
@@ -294,48 +296,48 @@ func describePeer(p gossip.Peer) client.MachinePeer {
 	return out
 }
 
-// launchFile is what a machine was launched as, in the data directory.
-const launchFile = "launch.json"
+// File is what a machine was launched as, in the data directory.
+const File = "launch.json"
 
-func launchPath(dataDir string) string {
-	return (&daemon{cfg: &config.Config{DataDir: dataDir}}).path(launchFile)
+// Path is that file of a data directory.
+func Path(dataDir string) string {
+	return filepath.Join(dataDir, File)
 }
 
-// readLaunch finds out whether the machine was launched.
-func (d *daemon) readLaunch(context.Context) error {
-	r, err := launch.Read(launchPath(d.cfg.DataDir))
-	if errors.Is(err, sandbox.ErrNotFound) {
-		return nil
+// GoBy has the machine speak to others by another ring of keys, and keeps it.
+func (c *Circle) GoBy(ring Ring) error {
+	spoken := make([][]byte, 0, len(ring))
+	for _, k := range ring {
+		key, err := k.For("gossip")
+		if err != nil {
+			return err
+		}
+		spoken = append(spoken, key)
 	}
-	if err == nil {
-		d.launched = &r
-	}
-	return err
-}
-
-// buildCircle begins to listen for the machines that were launched with the same token.
-func (d *daemon) buildCircle(context.Context) error {
-	if d.launched == nil {
-		return nil
-	}
-	identity, servers := (*auth.Identity)(nil), func() []string { return nil }
-	if d.cluster != nil {
-		identity, servers = d.cluster.identity, d.cluster.Servers
-	} else {
-		identity, servers = d.member.identity, d.member.servers
-	}
-	c, err := openCircle(d.cfg, *d.launched, d.log, identity)
-	if err != nil {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next := c.record
+	if err := next.SetRing(ring); err != nil {
 		return err
 	}
-	d.closers = append(d.closers, c.circle.Close)
-	c.say = func() gossip.Notice {
-		return gossip.Notice{Name: d.cfg.NodeName, Servers: servers(), ClusterID: identity.ClusterID(), Version: d.version}
+	if err := next.Write(c.path); err != nil {
+		return err
 	}
-	if d.member != nil {
-		d.member.heard = c.servers
-		d.member.circle.Store(c)
-	}
-	d.circle = c
-	return nil
+	c.record = next
+	return c.circle.Rekey(spoken)
 }
+
+// RingSum tells which keys the machine goes by; nil where it was not launched.
+func (c *Circle) RingSum() []byte {
+	if c == nil {
+		return nil
+	}
+	r := c.kept()
+	return r.Ring().Sum()
+}
+
+// Peers returns the machines that were heard of.
+func (c *Circle) Peers() []gossip.Peer { return c.circle.Peers() }
+
+// Close stops listening for other machines.
+func (c *Circle) Close() error { return c.circle.Close() }

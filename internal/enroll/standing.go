@@ -1,10 +1,11 @@
-package daemon
+package enroll
 
 import (
 	"errors"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
@@ -15,17 +16,17 @@ type Standing struct {
 	// ID and Name are those of a machine that joined.
 	ID, Name string
 	// Holder is the process that runs there; Running is false where there is none.
-	Holder  Holder
+	Holder  datadir.Holder
 	Running bool
 }
 
 // StandingOf looks at a data directory, which need not exist.
 func StandingOf(dataDir string) (Standing, error) {
 	var s Standing
-	s.Holder, s.Running = HolderOf(dataDir)
-	id, err := openIdentity(dataDir)
+	s.Holder, s.Running = datadir.HolderOf(dataDir)
+	id, err := OpenIdentity(dataDir)
 	if errors.Is(err, sandbox.ErrNotFound) || errors.Is(err, unix.ENOTDIR) { // a file in the way is told of by Preflight
-		if isServer(dataDir) {
+		if datadir.IsServer(dataDir) {
 			s.Role = sandbox.RoleServer
 		}
 		return s, nil
@@ -33,7 +34,7 @@ func StandingOf(dataDir string) (Standing, error) {
 	if err != nil || !id.Joined() {
 		return s, err
 	}
-	kept, err := readChoices(dataDir)
+	kept, err := ReadChoices(dataDir)
 	s.Role, s.ID, s.Name = id.Member().Role, id.Member().ID, kept.Name
 	return s, err
 }

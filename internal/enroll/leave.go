@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"context"
@@ -14,14 +14,19 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/auth"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
 	clusterv1 "github.com/cloister-dev/cloister/internal/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/link"
+	"github.com/cloister-dev/cloister/internal/retry"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 // leaveTimeout bounds the asking of the server, and a link that is made for it.
 const leaveTimeout = 20 * time.Second
+
+// linkReach is how long a running role may take to have a link again.
+const linkReach = 5 * time.Second
 
 // forcedReach is how long a server is looked for that need not be asked.
 const forcedReach = 3 * time.Second
@@ -33,9 +38,9 @@ const leavePath = "/member/leave"
 // it also goes when it has sandboxes or when no server answers. Errors: ErrConflict where the machine has not joined, or has
 // sandboxes; ErrUnavailable where no server answers.
 func Leave(ctx context.Context, cfg *config.Config, force bool) (Joined, error) {
-	id, err := openIdentity(cfg.DataDir)
+	id, err := OpenIdentity(cfg.DataDir)
 	if errors.Is(err, sandbox.ErrNotFound) {
-		if isServer(cfg.DataDir) {
+		if datadir.IsServer(cfg.DataDir) {
 			return Joined{}, sandbox.Conflictf("%s belongs to a server, which cannot leave its own cluster: `cloister down --purge` removes it", cfg.DataDir)
 		}
 		return Joined{}, sandbox.Conflictf("%s has no identity: this machine is in no cluster", cfg.DataDir)
@@ -43,7 +48,7 @@ func Leave(ctx context.Context, cfg *config.Config, force bool) (Joined, error) 
 	if err != nil {
 		return Joined{}, err
 	}
-	kept, err := readChoices(cfg.DataDir)
+	kept, err := ReadChoices(cfg.DataDir)
 	if err != nil {
 		return Joined{}, err
 	}
@@ -53,7 +58,7 @@ func Leave(ctx context.Context, cfg *config.Config, force bool) (Joined, error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	if _, running := HolderOf(cfg.DataDir); running {
+	if _, running := datadir.HolderOf(cfg.DataDir); running {
 		err = askMember(ctx, cfg.DataDir, leavePath+"?force="+strconv.FormatBool(force), nil)
 	} else {
 		err = leaveDirectly(ctx, id, kept, force)
@@ -78,11 +83,10 @@ func turnedAway(err error) bool {
 }
 
 // leaveDirectly asks over a link of its own: nothing runs on the machine.
-func leaveDirectly(ctx context.Context, id *auth.Identity, kept choices, force bool) error {
-	m := &memberRole{identity: id, choices: kept}
+func leaveDirectly(ctx context.Context, id *auth.Identity, kept Choices, force bool) error {
 	up := make(chan struct{}, 1)
 	l := link.New(link.Config{
-		Self: id.Member(), Servers: m.servers, TLS: id.ClientTLS, Logger: slog.New(slog.DiscardHandler),
+		Self: id.Member(), Servers: func() []string { return kept.Servers(id) }, TLS: id.ClientTLS, Logger: slog.New(slog.DiscardHandler),
 		OnUp: func(string) {
 			select {
 			case up <- struct{}{}:
@@ -116,18 +120,18 @@ func leaveDirectly(ctx context.Context, id *auth.Identity, kept choices, force b
 func askToLeave(ctx context.Context, members clusterv1connect.MemberServiceClient, force bool) error {
 	_, err := members.Leave(ctx, &clusterv1.LeaveRequest{Force: force})
 	if answer, ok := errors.AsType[*connect.Error](err); ok {
-		return kindOf(answer)
+		return KindOf(answer)
 	}
 	return err
 }
 
 // serveLeave asks the server over the role's own link.
-func (d *daemon) serveLeave(w http.ResponseWriter, r *http.Request) {
-	force, reach := r.URL.Query().Get("force") == "true", reachTimeout
+func (m *Running) serveLeave(w http.ResponseWriter, r *http.Request) {
+	force, reach := r.URL.Query().Get("force") == "true", linkReach
 	if force {
 		reach = forcedReach
 	}
-	answerMember(w, askUntil(r.Context(), reach, func() error { return askToLeave(r.Context(), d.member.members, force) }))
+	answerMember(w, askUntil(r.Context(), reach, func() error { return askToLeave(r.Context(), m.Members, force) }))
 }
 
 // askAgain is how long after a question that reached no server it is asked again.
@@ -138,7 +142,7 @@ const askAgain = 100 * time.Millisecond
 func askUntil(ctx context.Context, reach time.Duration, ask func() error) error {
 	for end := time.Now().Add(reach); ; {
 		err := ask()
-		if !errors.Is(err, sandbox.ErrUnavailable) || turnedAway(err) || time.Now().After(end) || !sleepUntil(ctx, time.Now().Add(askAgain)) {
+		if !errors.Is(err, sandbox.ErrUnavailable) || turnedAway(err) || time.Now().After(end) || !retry.Wait(ctx, askAgain) {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package daemon
+package enroll
 
 import (
 	"bytes"
@@ -9,10 +9,29 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"path/filepath"
 
+	"github.com/cloister-dev/cloister/internal/auth"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
+
+// Running is a member whose daemon runs.
+type Running struct {
+	DataDir, Version string
+	Identity         *auth.Identity
+	// Number is what the machine was launched as; 0 where it was not.
+	Number uint32
+	// Members calls a server over the member's link, and Connected reports whether that is up.
+	Members   clusterv1connect.MemberServiceClient
+	Connected func() bool
+}
+
+// Handle adds to the daemon's socket what Join and Leave ask of it.
+func (m *Running) Handle(mux *http.ServeMux) {
+	mux.HandleFunc("POST "+leavePath, m.serveLeave)
+	mux.HandleFunc("POST "+rejoinPath, m.serveRejoin)
+}
 
 // maxMemberAnswer bounds what is read of a running role's answer, in bytes.
 const maxMemberAnswer = 64 << 10
@@ -58,7 +77,7 @@ func askMember(ctx context.Context, dataDir, path string, body any) error {
 	if err != nil {
 		return fmt.Errorf("encode request: %w", err)
 	}
-	socket := filepath.Join(dataDir, "cloister.sock")
+	socket := datadir.SocketPath(dataDir)
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	}}

@@ -1,9 +1,8 @@
-package daemon
+package enroll
 
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"time"
 
@@ -39,28 +38,27 @@ func TestComeBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &memberRole{identity: identity, log: slog.New(slog.DiscardHandler)}
 	d.failWith(connect.NewError(connect.CodePermissionDenied, errors.New("removed")))
-	if err := m.comeBack(t.Context()); !errors.Is(err, sandbox.ErrDenied) {
+	if err := ComeBack(t.Context(), identity, identity.Servers()); !errors.Is(err, sandbox.ErrDenied) {
 		t.Errorf("removed: %v", err)
 	}
 	d.failWith(nil)
-	if err := m.comeBack(t.Context()); err != nil || !time.Now().Before(identity.Expires()) {
+	if err := ComeBack(t.Context(), identity, identity.Servers()); err != nil || !time.Now().Before(identity.Expires()) {
 		t.Errorf("%v, until %s", err, identity.Expires())
 	}
 	strange, err := newDoorman(t).authority.Issue(identity.Member(), time.Nanosecond, []string{d.address})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m = &memberRole{identity: strange, log: slog.New(slog.DiscardHandler)}
-	if err := m.comeBack(t.Context()); err == nil || errors.Is(err, sandbox.ErrDenied) {
+	identity = strange
+	if err := ComeBack(t.Context(), identity, identity.Servers()); err == nil || errors.Is(err, sandbox.ErrDenied) {
 		t.Errorf("of another cluster, so it does not trust this server: %v", err)
 	}
-	m.identity, err = auth.NewIdentity("", identity.Member())
+	identity, err = auth.NewIdentity("", identity.Member())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.comeBack(t.Context()); !errors.Is(err, sandbox.ErrConflict) {
+	if err := ComeBack(t.Context(), identity, identity.Servers()); !errors.Is(err, sandbox.ErrConflict) {
 		t.Errorf("before it joined: %v", err)
 	}
 }

@@ -1,0 +1,155 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/cloister-dev/cloister/internal/auth"
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/enroll"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/telemetry"
+)
+
+// Options say as what a machine is launched, and whom it dials. Without Number and Token it goes on as what it was launched as before.
+type Options struct {
+	Number uint32
+	// Token is a phrase, the same on all machines.
+	Token string
+	// Hosts are HOST or HOST:PORT of other machines, which need not exist yet, or of this one.
+	Hosts   []string
+	Version string
+	// LogTo takes the log, and Tell is told for whom the machine waits.
+	LogTo io.Writer
+	Tell  func(waits string)
+}
+
+// Run has the machine found a cluster, or waits for one and joins it. Repeated, it goes on where it was.
+// Errors: ErrConflict where it is something else already, or another machine has its number; ErrDenied where others have another token.
+func Run(ctx context.Context, cfg *config.Config, o Options) error {
+	record, err := launchRecord(cfg, &o)
+	if err != nil {
+		return err
+	}
+	held, err := datadir.Acquire(ctx, cfg.DataDir, o.Version)
+	if err != nil {
+		return err
+	}
+	defer held.Release()
+	id, err := enroll.OpenIdentity(cfg.DataDir)
+	if err != nil && !errors.Is(err, sandbox.ErrNotFound) {
+		return err
+	}
+	if err := record.Write(Path(cfg.DataDir)); err != nil {
+		return err
+	}
+	log, err := telemetry.NewLogger(telemetry.Logging{Writer: o.LogTo, Level: cfg.LogLevel, Format: cfg.LogFormat})
+	if err != nil {
+		return err
+	}
+	w := &waiting{cfg: cfg, o: &o, held: held, log: log}
+	if datadir.IsServer(cfg.DataDir) {
+		return nil
+	}
+	if id != nil && id.Joined() {
+		if o.Token != "" { // a start after a reboot has none, and takes nobody back who was removed
+			err = w.readmitStopped(ctx, id, &record)
+		}
+		return err
+	}
+	err = w.run(ctx, record)
+	if err != nil && ctx.Err() == nil {
+		err = errors.Join(err, noteRefused(cfg.DataDir, err.Error()))
+	}
+	return err
+}
+
+// noteRefused keeps why a machine waits no more, for who asks it later.
+func noteRefused(dataDir, why string) error {
+	r, err := Read(Path(dataDir)) // it has learned of others meanwhile
+	if err != nil {
+		return err
+	}
+	r.Refused = why
+	return r.Write(Path(dataDir))
+}
+
+// WhyStopped says why nothing runs on a machine; empty where something does, or that is not known.
+func WhyStopped(dataDir string) string {
+	is, err := enroll.StandingOf(dataDir)
+	if err != nil || is.Running {
+		return ""
+	}
+	r, err := Read(Path(dataDir))
+	switch {
+	case is.Role != "":
+		return ""
+	case errors.Is(err, sandbox.ErrNotFound):
+		return "nothing was started on " + dataDir + " yet: `cloister up`, `cloister launch` or `cloister join` does that"
+	case err != nil || r.Refused == "":
+		return ""
+	}
+	return fmt.Sprintf("this machine was launched as %d, and is in no cluster: %s", r.Number, r.Refused)
+}
+
+// Check refuses to launch the machine, which runs, as something else than it is. Errors: ErrConflict.
+func Check(cfg *config.Config, o Options) error {
+	if _, err := Read(Path(cfg.DataDir)); errors.Is(err, sandbox.ErrNotFound) {
+		return sandbox.Conflictf("a daemon runs on %s that was not launched: stop it by `cloister down`, then launch it; its sandboxes go on", cfg.DataDir)
+	}
+	_, err := launchRecord(cfg, &o)
+	return err
+}
+
+// WasLaunched reports whether a machine goes on by itself where it is launched without a token.
+func WasLaunched(dataDir string) bool {
+	_, err := Read(Path(dataDir))
+	return !errors.Is(err, sandbox.ErrNotFound)
+}
+
+// launchRecord returns what the machine is launched as, and refuses what it cannot be.
+func launchRecord(cfg *config.Config, o *Options) (Record, error) {
+	record, err := Read(Path(cfg.DataDir))
+	was := err == nil
+	if err != nil && !errors.Is(err, sandbox.ErrNotFound) {
+		return record, err
+	}
+	var key auth.PhraseKey
+	if !was || o.Token != "" {
+		if key, err = auth.NewPhraseKey(o.Token); err != nil {
+			return record, err
+		}
+	}
+	switch {
+	case !was:
+		if err = neverJoined(cfg.DataDir); err == nil {
+			record, err = New(o.Number, key)
+		}
+	case record.Refused != "":
+		err = record.Retry(o.Number, key)
+	case o.Token != "":
+		err = record.Again(cmp.Or(o.Number, record.Number), key)
+	}
+	if err != nil {
+		return record, err
+	}
+	if err := record.Again(cmp.Or(o.Number, record.Number), record.Key); err != nil {
+		return record, err
+	}
+	return record, changeTargets(&record, client.ChangeTargets{Connect: o.Hosts}, strings.TrimPrefix(cfg.MemberAddr, ":"))
+}
+
+// neverJoined refuses a machine that is a member without having been launched. Errors: ErrConflict.
+func neverJoined(dataDir string) error {
+	is, err := enroll.StandingOf(dataDir)
+	if err == nil && is.ID != "" {
+		return sandbox.Conflictf("this machine joined a cluster by a token, as %s %s: `cloister leave` takes it out; then launch it", is.Role, is.Name)
+	}
+	return err
+}

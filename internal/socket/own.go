@@ -1,0 +1,38 @@
+package socket
+
+import (
+	"net"
+	"net/netip"
+)
+
+// Somewhere is an address whose route is the default one; nothing is sent there (RFC 5737).
+const Somewhere = "192.0.2.1:9"
+
+// OwnAddress is this machine's address on its way to peer.
+func OwnAddress(peer string) string {
+	c, err := net.Dial("udp", peer) //nolint:noctx // asks the kernel for a route and sends nothing
+	if err != nil {
+		return "127.0.0.1"
+	}
+	defer func() { _ = c.Close() }()
+	host, _, err := net.SplitHostPort(c.LocalAddr().String())
+	if err != nil {
+		return "127.0.0.1"
+	}
+	return host
+}
+
+// IsLoopback reports whether host is a loopback address.
+func IsLoopback(host string) bool {
+	a, err := netip.ParseAddr(host)
+	return err == nil && a.IsLoopback()
+}
+
+// Hostname is host without a port.
+func Hostname(host string) string {
+	name, _, err := net.SplitHostPort(host)
+	if err != nil {
+		return host
+	}
+	return name
+}
