@@ -333,14 +333,19 @@ func (n *Node) find(of *sandbox.NetworkMember, name string) []netip.Addr {
 // keepEvery is how often the tunnel is looked after.
 const keepEvery = 250 * time.Millisecond
 
-// Run answers questions for names and keeps the way to other nodes up, until ctx ends. That way stays then: sandboxes go on.
+// Run runs the Manager, answers questions for names and keeps the way to other nodes up, until ctx ends. That way stays then: sandboxes go on.
 func (n *Node) Run(ctx context.Context) error {
-	answering := make(chan struct{})
-	go func() {
-		defer close(answering)
-		n.answer(ctx)
-	}()
-	defer func() { <-answering }()
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	loops.Go(func() { n.answer(ctx) })
+	loops.Go(func() { n.keepTunnel(ctx) })
+	return n.Manager.Run(ctx)
+}
+
+// keepTunnel looks after the tunnel until ctx ends.
+func (n *Node) keepTunnel(ctx context.Context) {
 	defer n.paths.close()
 	tick := time.NewTicker(keepEvery)
 	defer tick.Stop()
@@ -358,7 +363,7 @@ func (n *Node) Run(ctx context.Context) error {
 		failed = err != nil
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-tick.C:
 		case <-n.news:
 		}

@@ -76,6 +76,16 @@ func TestNetwork(t *testing.T) {
 	if out, code := c.Server.CLI(t.Context(), "network", "connections"); code != 0 || strings.Count(out, "encrypted") != 2 {
 		t.Errorf("network connections: exit code %d\n%s", code, out)
 	}
+	t.Run("flushed", func(t *testing.T) { // as a reload of the machine's own firewall does
+		if out, code := two.Run(t.Context(), "nft", "flush", "ruleset"); code != 0 {
+			t.Fatalf("flush: exit code %d, %s", code, out)
+		}
+		c.Wait("the rules to be back", func(ctx context.Context) bool {
+			out, _ := two.Run(ctx, "nft", "list", "tables")
+			return out != ""
+		})
+		c.Wait("an answer by them", func(ctx context.Context) bool { _, ok := fetch(ctx, c, far.ID, host); return ok })
+	})
 	t.Run("kept", func(t *testing.T) { keepsAddress(t, c, db, far) })
 	t.Run("shown", func(t *testing.T) {
 		out, code := c.Server.CLI(t.Context(), "network", "show", "backend")
