@@ -3,6 +3,7 @@ package guestnet
 import (
 	"net/netip"
 	"reflect"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -50,8 +51,8 @@ func (m *Manager) SetExposure(e Exposure) error {
 // exposureSets are the sets of what is exposed, as the kernel has to be told of them.
 func (r ruleSet) exposureSets() (openings, shown *nftables.Set) {
 	t := r.tableRef()
-	to := nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeIPAddr, nftables.TypeInetProto, nftables.TypeInetService)
-	return &nftables.Set{Table: t, Name: setOpenings, KeyType: to}, &nftables.Set{Table: t, Name: setShown, KeyType: nftables.TypeMark}
+	to := nftables.MustConcatSetType(nftables.TypeClassID, nftables.TypeIPAddr, nftables.TypeInetProto, nftables.TypeInetService)
+	return &nftables.Set{Table: t, Name: setOpenings, KeyType: to}, &nftables.Set{Table: t, Name: setShown, KeyType: nftables.TypeClassID}
 }
 
 // addExposure fills the sets of a new table. It needs mu.
@@ -93,9 +94,7 @@ func (f *firewall) addExposure(c *nftables.Conn) error {
 
 // opened matches packets of members to what is open to their network.
 func (r ruleSet) opened() []expr.Any {
-	return append(ipv4(expr.CmpOpEq),
-		&expr.Payload{DestRegister: unix.NFT_REG32_00, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
-		&expr.Lookup{SourceRegister: unix.NFT_REG32_00, DestRegister: unix.NFT_REG32_00, IsDestRegSet: true, SetName: setGroups},
+	return append(slices.Concat(ipv4(expr.CmpOpEq), loadGroup(12, unix.NFT_REG32_00)),
 		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: unix.NFT_REG32_02},
 		&expr.Payload{DestRegister: unix.NFT_REG32_03, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
@@ -112,22 +111,11 @@ func (r ruleSet) openRule(when ...[]expr.Any) [][]expr.Any {
 }
 
 // fromMachine matches packets of a machine whose processes reach the network that they go to: that is known of members alone.
-func fromMachine() []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: unix.NFT_REG32_00, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
-		&expr.Payload{DestRegister: unix.NFT_REG32_04, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-		&expr.Lookup{SourceRegister: unix.NFT_REG32_04, DestRegister: unix.NFT_REG32_01, IsDestRegSet: true, SetName: setGroups},
-		&expr.Lookup{SourceRegister: unix.NFT_REG32_00, SetName: setMembers},
-	}
-}
+func fromMachine() []expr.Any { return memberOf(12, 16) }
 
 // shown matches packets to members of networks that this machine's processes reach.
 func (r ruleSet) shown() []expr.Any {
-	return append(r.toOverlay(),
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-		&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: setGroups},
-		&expr.Lookup{SourceRegister: 1, SetName: setShown},
-	)
+	return slices.Concat(r.toOverlay(), loadGroup(16, 1), []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: setShown}})
 }
 
 // fromHere matches packets that this machine's own processes send.

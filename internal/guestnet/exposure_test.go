@@ -2,6 +2,7 @@ package guestnet
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,4 +90,18 @@ func indexOf(tb testing.TB, name string) int {
 	link, err := netlink.LinkByName(name)
 	must(tb, err)
 	return link.Attrs().Index
+}
+
+// TestRulesAreListed has the machine's own tool show a table with every kind of rule.
+func TestRulesAreListed(t *testing.T) {
+	l := newLab(t)
+	m := l.overlay()
+	l.joined(m, "a", "10.176.1.2", "x")
+	own := netip.MustParseAddr("10.176.1.255")
+	must(t, m.SetExposure(Exposure{
+		Own: own, Machines: map[netip.Addr][]string{own: {":x"}}, Openings: []Opening{{Network: ":x", To: netip.MustParseAddrPort(outsideAddr + ":80")}},
+	}))
+	if out := nft(t, "list ruleset\n"); !strings.Contains(out, "@"+setOpenings) || strings.Contains(out, "Error") {
+		t.Errorf("listed:\n%s", out)
+	}
 }

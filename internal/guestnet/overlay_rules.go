@@ -25,14 +25,15 @@ type overlaySets struct{ groups, members, inward, outward *nftables.Set }
 func (r ruleSet) overlaySets() overlaySets {
 	t, addr := r.tableRef(), nftables.TypeIPAddr
 	return overlaySets{
-		groups:  &nftables.Set{Table: t, Name: setGroups, IsMap: true, KeyType: addr, DataType: nftables.TypeMark},
-		members: &nftables.Set{Table: t, Name: setMembers, KeyType: nftables.MustConcatSetType(addr, nftables.TypeMark)},
+		groups:  &nftables.Set{Table: t, Name: setGroups, IsMap: true, KeyType: addr, DataType: nftables.TypeClassID},
+		members: &nftables.Set{Table: t, Name: setMembers, KeyType: nftables.MustConcatSetType(addr, nftables.TypeClassID)},
 		inward:  &nftables.Set{Table: t, Name: setInward, IsMap: true, KeyType: addr, DataType: addr},
 		outward: &nftables.Set{Table: t, Name: setOutward, IsMap: true, KeyType: addr, DataType: addr},
 	}
 }
 
-func groupKey(n uint32) []byte { return binaryutil.NativeEndian.PutUint32(n) }
+// groupKey leaves the four bits zero by which queues read a priority: see loadGroup.
+func groupKey(n uint32) []byte { return binaryutil.NativeEndian.PutUint32(n << 4) }
 
 // overlayRules are what a table has more where there is an overlay. Each part goes before the rules of its chain.
 type overlayRules struct{ source, input, forward, outside [][]expr.Any }
@@ -106,13 +107,23 @@ func (r ruleSet) guarded() [][]expr.Any {
 }
 
 // sameNetwork matches IPv4 packets whose source and destination are in one network.
-func sameNetwork() []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: unix.NFT_REG32_00, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-		&expr.Payload{DestRegister: unix.NFT_REG32_04, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
-		&expr.Lookup{SourceRegister: unix.NFT_REG32_04, DestRegister: unix.NFT_REG32_01, IsDestRegSet: true, SetName: setGroups},
+func sameNetwork() []expr.Any { return memberOf(16, 12) }
+
+// memberOf matches when the address at one offset is reached from within the network of that at another.
+func memberOf(address, of uint32) []expr.Any {
+	return append(loadGroup(of, unix.NFT_REG32_01),
+		&expr.Payload{DestRegister: unix.NFT_REG32_00, Base: expr.PayloadBaseNetworkHeader, Offset: address, Len: 4},
 		&expr.Lookup{SourceRegister: unix.NFT_REG32_00, SetName: setMembers},
-	}
+	)
+}
+
+// loadGroup puts the number of the network of the address at the offset into a register. It goes by way of the packet's priority: where the result of a map
+// is a key itself, nft 1.0.6 crashes on listing anything of the machine. Unlike the mark, the priority has no part in routing.
+func loadGroup(offset, register uint32) []expr.Any {
+	return append(mapped(offset, setGroups),
+		&expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1},
+		&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: register},
+	)
 }
 
 // mapped puts what the map has for the address at the offset into register 1; without that, the rule does not match. Where only that
