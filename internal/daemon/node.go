@@ -21,7 +21,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/checkpoint"
 	"github.com/cloister-dev/cloister/internal/cluster"
 	"github.com/cloister-dev/cloister/internal/config"
-	"github.com/cloister-dev/cloister/internal/datadir"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/gen/node/v1/nodev1connect"
@@ -64,7 +63,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err := os.MkdirAll(d.path("node", "scratch"), 0o700); err != nil {
 		return fmt.Errorf("make scratch directory: %w", err)
 	}
-	jr, err := d.openJournal(ctx, capacity)
+	jr, past, err := d.openFiles(ctx, capacity)
 	if err != nil {
 		return err
 	}
@@ -81,7 +80,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open checkpoints: %w", err)
 	}
-	parts.journal = jr
+	parts.journal, parts.history = jr, past
 	deps := agent.Deps{
 		Journal: jr, Engine: parts.engine, Network: parts.network, Images: images, Snapshots: saves,
 		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom,
@@ -108,24 +107,6 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	return d.held.NameNode(jr.NodeID())
 }
 
-// openJournal opens the node's journal; the node of a machine that joined has the member's id.
-func (d *daemon) openJournal(ctx context.Context, capacity sandbox.Resources) (*journal.Journal, error) {
-	known := d.held.Holder.Node
-	if d.member != nil {
-		known = sandbox.NodeID(d.member.identity.Member().ID)
-	}
-	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known})
-	if err != nil {
-		return nil, fmt.Errorf("open journal: %w", err)
-	}
-	d.closers = append(d.closers, jr.Close)
-	if d.member != nil && jr.NodeID() != known {
-		return nil, sandbox.Conflictf("the journal in %s is that of node %s, and this machine joined as %s: `cloister leave --force` clears both; then join again",
-			d.path("node"), jr.NodeID(), known)
-	}
-	return jr, nil
-}
-
 // connectNode gives the node its way to a server: in this process, or over the link.
 func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
 	if d.cfg.S3Bucket != "" {
@@ -143,6 +124,10 @@ func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Co
 		}
 		deps.Bucket = b
 	}
+	var err error
+	if cfg.Labels, err = d.cfg.Labels(); err != nil {
+		return err
+	}
 	if d.member == nil {
 		parts.uplink = newUplink(d.server.Nodes)
 		deps.Server, deps.Peers = parts.uplink, d.cluster.links
@@ -158,17 +143,10 @@ func (d *daemon) connectMember(ctx context.Context, parts *nodeRole, cfg *agent.
 	parts.uplink.refused = m.refused
 	deps.Server, deps.Peers = parts.uplink, m
 	cfg.Name, cfg.Address = m.choices.Name, m.at.address
-	cfg.Labels = maps.Clone(m.choices.Labels)
-	set, err := d.cfg.Labels()
-	if err != nil {
-		return err
-	}
-	for k, v := range set {
-		if cfg.Labels == nil {
-			cfg.Labels = make(map[string]string)
-		}
-		cfg.Labels[k] = v
-	}
+	labels := make(map[string]string)
+	maps.Copy(labels, m.choices.Labels)
+	maps.Copy(labels, cfg.Labels)
+	cfg.Labels = labels
 	if err := d.buildAlone(ctx, parts); err != nil {
 		return err
 	}
@@ -179,14 +157,6 @@ func (d *daemon) connectMember(ctx context.Context, parts *nodeRole, cfg *agent.
 
 // buildAlone has a node answer the socket of its machine, which joined a cluster.
 func (d *daemon) buildAlone(ctx context.Context, node *nodeRole) error {
-	var err error
-	node.history, err = history.Open(ctx, history.Config{
-		Path: d.path("node", "history.db"), Logger: d.log, MaxAge: d.cfg.EventsKept, MaxEvents: int64(d.cfg.EventsKeptCount),
-	})
-	if err != nil {
-		return fmt.Errorf("open the node's history: %w", err)
-	}
-	d.closers = append(d.closers, node.history.Close)
 	policy, err := d.cfg.SchedulerPolicy()
 	if err != nil {
 		return err

@@ -93,7 +93,7 @@ func (n *launched) create(b *testing.B) {
 // death until all others know of it.
 func (n *launched) join(b *testing.B) {
 	const count = 5
-	var ready, met, noticed samples
+	var ready, created, met, joined, noticed samples
 	for i := range count {
 		n.still(b)
 		id := len(n.Nodes) + 1 + i
@@ -103,10 +103,12 @@ func (n *launched) join(b *testing.B) {
 		ready = append(ready, time.Since(began))
 		var box client.Sandbox
 		n.Wait("a first sandbox", func(ctx context.Context) (ok bool) { box, ok = n.member(ctx, m.Name); return ok })
+		created = append(created, time.Since(began))
 		if out, code := n.Server.CLI(b.Context(), append([]string{"sandbox", "exec", box.ID, "--", "/bin/meet"}, n.answers...)...); code != 0 {
 			b.Fatalf("meet the others: exit code %d, %s", code, out)
 		}
 		met = append(met, time.Since(began))
+		joined = append(joined, met[i]-ready[i])
 		n.end(b, box.ID)
 		n.Wait("all to know the machine", func(ctx context.Context) bool { return n.knownTo(ctx, m.Name) == len(n.Nodes) })
 		n.still(b)
@@ -120,6 +122,8 @@ func (n *launched) join(b *testing.B) {
 		}
 	}
 	ready.report(b, "ready")
+	created.report(b, "sandbox")
+	joined.report(b, "ready-to-packet")
 	met.report(b, "packet")
 	noticed.report(b, "noticed")
 }

@@ -7,7 +7,6 @@ package sentry
 
 import (
 	"bytes"
-	"compress/gzip"
 	"embed"
 	"fmt"
 	"io"
@@ -15,6 +14,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/klauspost/compress/gzip"
 
 	"github.com/cloister-dev/cloister/internal/durable"
 )

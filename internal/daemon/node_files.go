@@ -1,0 +1,50 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/cloister-dev/cloister/internal/datadir"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
+	"github.com/cloister-dev/cloister/internal/history"
+	"github.com/cloister-dev/cloister/internal/journal"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// openFiles opens the node's journal and, on a machine that joined, its history. At a first start they wait for the disk, so the sentry is unpacked meanwhile.
+func (d *daemon) openFiles(ctx context.Context, capacity sandbox.Resources) (*journal.Journal, *history.History, error) {
+	var unpacking sync.WaitGroup
+	defer unpacking.Wait()
+	unpacking.Go(func() { _, _ = sentry.Install(d.path("node", "bin")) }) // sentryProgram tries again, and reports a failure
+	jr, err := d.openJournal(ctx, capacity)
+	if err != nil || d.member == nil {
+		return jr, nil, err
+	}
+	past, err := history.Open(ctx, history.Config{
+		Path: d.path("node", "history.db"), Logger: d.log, MaxAge: d.cfg.EventsKept, MaxEvents: int64(d.cfg.EventsKeptCount),
+	})
+	if err != nil {
+		return nil, nil, fmt.Errorf("open the node's history: %w", err)
+	}
+	d.closers = append(d.closers, past.Close)
+	return jr, past, nil
+}
+
+// openJournal opens the node's journal; the node of a machine that joined has the member's id.
+func (d *daemon) openJournal(ctx context.Context, capacity sandbox.Resources) (*journal.Journal, error) {
+	known := d.held.Holder.Node
+	if d.member != nil {
+		known = sandbox.NodeID(d.member.identity.Member().ID)
+	}
+	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known})
+	if err != nil {
+		return nil, fmt.Errorf("open journal: %w", err)
+	}
+	d.closers = append(d.closers, jr.Close)
+	if d.member != nil && jr.NodeID() != known {
+		return nil, sandbox.Conflictf("the journal in %s is that of node %s, and this machine joined as %s: `cloister leave --force` clears both; then join again",
+			d.path("node"), jr.NodeID(), known)
+	}
+	return jr, nil
+}
