@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -29,7 +30,8 @@ func Preflight(ctx context.Context, cfg *config.Config) []install.Finding {
 		Resolvers:      func() []netip.Addr { return resolvers(cfg) },
 		StorageClients: func() []install.StorageClient { return storageClients(cfg) },
 
-		Secrets: append([]string{filepath.Join(cfg.DataDir, "admin.key")}, cfg.SecretFiles()...),
+		Incoming: incoming(cfg),
+		Secrets:  append([]string{filepath.Join(cfg.DataDir, "admin.key")}, cfg.SecretFiles()...),
 	}
 	if cfg.TLSCert != "" {
 		s.Certificate = func() (time.Time, error) {
@@ -90,6 +92,26 @@ func portsOfMany(cfg *config.Config) []install.Listener {
 	if cfg.NodeAddr != "" && !cfg.ServerOnly && !datadir.IsServer(cfg.DataDir) {
 		out = append(out, install.Listener{Setting: "node-addr", Addr: cfg.NodeAddr})
 	}
+	return out
+}
+
+// incoming returns the ports that other machines have to reach; of a machine that is nothing yet, those of all that it may become.
+func incoming(cfg *config.Config) []string {
+	is, _ := enroll.StandingOf(cfg.DataDir) // what cannot be read counts as nothing yet
+	fresh := is.Role == ""
+	launched := fresh || launch.WasLaunched(cfg.DataDir)
+	var out []string
+	add := func(needed bool, addr, protocol string) {
+		if _, port, err := net.SplitHostPort(addr); needed && err == nil {
+			out = append(out, port+"/"+protocol)
+		}
+	}
+	add(fresh || is.Role == sandbox.RoleServer, cfg.ClusterAddr, "tcp")
+	add(fresh || is.Role == sandbox.RoleNode, cfg.NodeAddr, "tcp")
+	add(is.Role == sandbox.RoleProxy, cfg.LinkAddr, "tcp")
+	add(is.Role != sandbox.RoleProxy && !cfg.ServerOnly, cfg.OverlayAddr, "udp")
+	add(launched, cfg.MemberAddr, "tcp")
+	add(launched, cfg.MemberAddr, "udp")
 	return out
 }
 

@@ -25,6 +25,9 @@ func (in *Installer) openPorts() []string {
 		case v.machine.Node && !v.machine.Server:
 			out = append(out, OpenPort(v.machine.Name, net.JoinHostPort(address, v.nodePort()), v.facts.system()))
 		}
+		if v.machine.Node && len(in.cfg.Inventory.Machines) > 1 {
+			out = append(out, OpenOverlay(v.machine.Name+" ("+address+")", v.portOf("overlay-addr", overlayPort), v.facts.system()))
+		}
 	}
 	return out
 }
@@ -55,6 +58,18 @@ func (v *visit) clientPorts() []string {
 // OpenPort says what the firewall of a machine has to let through, and by which command where its system comes with one.
 func OpenPort(name, address string, s install.System) string {
 	return opening(name, address, "the other machines", s)
+}
+
+// overlayPort is that of overlay-addr unless the settings say another.
+const overlayPort = "3006"
+
+// OpenOverlay is OpenPort for the packets between sandboxes of a network.
+func OpenOverlay(where, port string, s install.System) string {
+	text := fmt.Sprintf("%s: UDP %s from the other nodes", where, port)
+	if command := s.Opening(port + "/udp"); command != "" {
+		text += ": " + command
+	}
+	return text
 }
 
 func opening(name, address, whom string, s install.System) string {

@@ -38,14 +38,16 @@ func (v *visit) domain() string {
 }
 
 // nodePort is where a machine is dialed as a node: as its settings have it.
-func (v *visit) nodePort() string {
-	var settings struct {
-		Address string `yaml:"node-addr"`
-	}
+func (v *visit) nodePort() string { return v.portOf("node-addr", nodePort) }
+
+// portOf returns the port of one of the machine's settings.
+func (v *visit) portOf(setting, otherwise string) string {
+	var settings map[string]any
 	if yaml.Unmarshal([]byte(v.settings), &settings) == nil {
-		if _, port, err := net.SplitHostPort(settings.Address); err == nil {
+		address, _ := settings[setting].(string)
+		if _, port, err := net.SplitHostPort(address); err == nil {
 			return port
 		}
 	}
-	return nodePort
+	return otherwise
 }

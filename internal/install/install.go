@@ -60,6 +60,8 @@ type Settings struct {
 	Later []Listener
 	// Packets are where UDP is taken.
 	Packets []Listener
+	// Incoming are the ports, as in 3006/udp, that other machines of a cluster have to reach.
+	Incoming []string
 	// Own is the process of a daemon that runs and may have them; 0 for none.
 	Own int
 	// Range is the guests' address range.

@@ -147,7 +147,7 @@ func checkFirewalls(ctx context.Context, s Settings) []Finding {
 	if legacy, found := gatherLegacy(ctx); found {
 		walls = append(walls, legacy)
 	}
-	return judgeFirewalls(walls, s.Range, err)
+	return append(judgeFirewalls(walls, s.Range, err), listIncoming(walls, s.Incoming)...)
 }
 
 func gatherFirewalls() ([]firewall, error) {
@@ -246,7 +246,7 @@ func judgeFirewalls(walls []firewall, guests netip.Prefix, err error) []Finding 
 	var out []Finding
 	for _, w := range walls {
 		if w.drops && !w.admits {
-			out = append(out, warn(check, w.describe()+" drops forwarded packets: sandboxes cannot reach the outside", w.remedy(guests)))
+			out = append(out, warn(check, w.describe()+" drops forwarded packets: sandboxes cannot reach the outside, nor each other", w.remedy(guests)))
 		}
 	}
 	if len(out) == 0 {

@@ -83,10 +83,13 @@ func (s System) InstallingFiles(files []string) []string {
 	return append(command, files...)
 }
 
-// Opening returns the command that has a machine's firewall let a TCP port through; empty where a fresh system has none.
+// Opening returns the command that has a machine's firewall let a port through, of TCP unless it ends in /udp; empty where a fresh system has none.
 func (s System) Opening(port string) string {
 	if !s.RedHat() {
 		return ""
 	}
-	return "firewall-cmd --permanent --add-port=" + port + "/tcp && firewall-cmd --reload"
+	if !strings.HasSuffix(port, "/udp") {
+		port += "/tcp"
+	}
+	return "firewall-cmd --permanent --add-port=" + port + " && firewall-cmd --reload"
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/fleet"
 	"github.com/cloister-dev/cloister/internal/install"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/reach"
 )
 
@@ -116,12 +118,13 @@ func (mc machineCommands) welcomeAgain(ctx context.Context, cn *reach.Conn, st c
 		return cn.Check(err)
 	}
 	ports, domain := mc.clusterPort()
+	own := len(ports)
 	for _, n := range nodes {
 		if n.Address != "" {
 			ports = append(ports, fleet.OpenPort(n.Name, n.Address, install.System{}))
 		}
 	}
-	if len(ports) == 1 { // nobody else is there
+	if len(ports) == own { // nobody else is there
 		ports = nil
 	}
 	welcome(mc.Out, &fleet.Outcome{
@@ -151,7 +154,15 @@ func (mc machineCommands) clusterPort() (ports []string, domain string) {
 	if err != nil {
 		return nil, "" // the daemon runs by settings that this command was not given
 	}
-	return []string{fleet.OpenPort(cmp.Or(cfg.NodeName, "server"), cmp.Or(cfg.ClusterAdvertise, cfg.ClusterAddr), install.ReadSystem())}, cfg.Domain
+	_, overlay, _ := net.SplitHostPort(cfg.OverlayAddr) // it was checked with the settings
+	ports = []string{
+		fleet.OpenPort(cmp.Or(cfg.NodeName, "server"), cmp.Or(cfg.ClusterAdvertise, cfg.ClusterAddr), install.ReadSystem()),
+		fleet.OpenOverlay("each node", overlay, install.ReadSystem()),
+	}
+	if _, port, err := net.SplitHostPort(cfg.MemberAddr); err == nil && launch.WasLaunched(mc.Target.DataDir) {
+		ports = append(ports, "each machine: TCP and UDP "+port+" from the other machines")
+	}
+	return ports, cfg.Domain
 }
 
 const menu = `1) All-in-one   this machine alone
