@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -198,12 +199,22 @@ func changeTargets(r *Record, ask client.ChangeTargets, port string) error {
 	if err != nil {
 		return err
 	}
+	if i := slices.IndexFunc(connect, mistyped); i >= 0 {
+		return sandbox.Invalidf("host %.80q is no IPv4 address: want four numbers of 0 to 255, or a name", ask.Connect[i])
+	}
 	forget, err := hostPorts(ask.Forget, port)
 	if err != nil {
 		return err
 	}
 	r.Connect(connect, ask.Replace)
 	return r.Forget(forget)
+}
+
+// mistyped reports whether a host is made of numbers, as no name is, without being an address.
+func mistyped(at string) bool {
+	host := socket.Hostname(at)
+	_, err := netip.ParseAddr(host)
+	return err != nil && strings.Contains(host, ".") && strings.Trim(host, "0123456789.") == ""
 }
 
 func hostPorts(hosts []string, port string) ([]string, error) {

@@ -88,6 +88,8 @@ func WhyStopped(dataDir string) string {
 	}
 	r, err := Read(Path(dataDir))
 	switch {
+	case is.Role != "" && err == nil:
+		return fmt.Sprintf("no daemon answers: machine %d is stopped, and `cloister resume` starts it again", r.Number)
 	case is.Role != "":
 		return ""
 	case errors.Is(err, sandbox.ErrNotFound):
@@ -96,6 +98,12 @@ func WhyStopped(dataDir string) string {
 		return ""
 	}
 	return fmt.Sprintf("this machine was launched as %d, and is in no cluster: %s", r.Number, r.Refused)
+}
+
+// WasRefused reports whether a machine has given up waiting for its cluster, and stays out until it is launched again.
+func WasRefused(dataDir string) bool {
+	r, err := Read(Path(dataDir))
+	return err == nil && r.Refused != "" && WhyStopped(dataDir) != ""
 }
 
 // Check refuses to launch the machine, which runs, as something else than it is. Errors: ErrConflict.

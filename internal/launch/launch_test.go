@@ -55,7 +55,7 @@ func TestRecord(t *testing.T) {
 	if err := errors.Join(got.Again(2, key), got.Forget([]string{"a:3007"})); err != nil || len(got.Targets) != 1 {
 		t.Errorf("%v, targets %v", err, got.Targets)
 	}
-	if err := got.Forget([]string{"c:3007"}); !errors.Is(err, sandbox.ErrNotFound) || !strings.Contains(err.Error(), "b:3007") {
+	if err := got.Forget([]string{"b:3007", "c:3007"}); !errors.Is(err, sandbox.ErrNotFound) || !strings.Contains(err.Error(), "b:3007") {
 		t.Errorf("forgets what is no target: %v", err)
 	}
 	retried := got

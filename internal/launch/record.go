@@ -95,7 +95,7 @@ func (r *Record) Again(number uint32, key auth.PhraseKey) error {
 	case number != r.Number:
 		return sandbox.Conflictf("this machine was launched as %d, and cannot be %d as well: `cloister resume` starts it again; `cloister reset` takes it out of the cluster", r.Number, number)
 	case subtle.ConstantTimeCompare(key, r.Key) != 1:
-		return sandbox.Conflictf("this machine was launched with another token: `cloister resume` starts it again; `cloister reset` takes it out of the cluster")
+		return sandbox.Conflictf("this machine was launched with another token, or its token was replaced since: `cloister resume` starts it again; `cloister reset` takes it out of the cluster")
 	}
 	return nil
 }
@@ -129,13 +129,12 @@ func (r *Record) Connect(hosts []string, replace bool) {
 // Forget has targets be dialed no more. Errors: ErrNotFound for one that is none.
 func (r *Record) Forget(hosts []string) error {
 	for _, h := range hosts {
-		at := slices.Index(r.Targets, h)
-		if at < 0 {
-			return sandbox.NotFoundf("%s is no target of this machine; its targets are: %s", h, orNone(r.Targets))
+		if !slices.Contains(r.Targets, h) {
+			return sandbox.NotFoundf("%s is no target of this machine, and nothing was changed; its targets are: %s", h, orNone(r.Targets))
 		}
-		r.Targets = slices.Delete(r.Targets, at, at+1)
-		r.Learned = slices.DeleteFunc(r.Learned, func(l string) bool { return l == h })
 	}
+	gone := func(h string) bool { return slices.Contains(hosts, h) }
+	r.Targets, r.Learned = slices.DeleteFunc(r.Targets, gone), slices.DeleteFunc(r.Learned, gone)
 	return nil
 }
 

@@ -26,15 +26,16 @@ func (ns *Networks) Expose(ctx context.Context, network string, change Exposure)
 	if err := ns.kept(); err != nil {
 		return Network{}, err
 	}
+	nodes := ns.nodeList()
 	n, err := ns.cfg.Records.UpdateNetwork(ctx, sandbox.ScopeOf(ctx).Project(), network, func(n *sandbox.Network) error {
 		n.Machines, n.Openings = slices.Clone(n.Machines), slices.Clone(n.Openings)
 		for _, to := range change.Expose {
-			if err := ns.expose(n, to); err != nil {
+			if err := ns.expose(n, nodes, to); err != nil {
 				return err
 			}
 		}
 		for _, from := range change.Hide {
-			if err := ns.hide(n, from); err != nil {
+			if err := hide(n, nodes, from); err != nil {
 				return err
 			}
 		}
@@ -51,9 +52,9 @@ func (ns *Networks) Expose(ctx context.Context, network string, change Exposure)
 	return ns.with(n), nil
 }
 
-func (ns *Networks) expose(n *sandbox.Network, to string) error {
-	to = ns.portOf(to)
-	if id, is := ns.nodeNamed(to); is {
+func (ns *Networks) expose(n *sandbox.Network, nodes nodeList, to string) error {
+	to = nodes.portOf(to)
+	if id, is := nodes.nodeNamed(to); is {
 		if !slices.Contains(n.Machines, id) {
 			n.Machines = append(n.Machines, id)
 		}
@@ -72,10 +73,10 @@ func (ns *Networks) expose(n *sandbox.Network, to string) error {
 	return nil
 }
 
-func (ns *Networks) hide(n *sandbox.Network, from string) error {
+func hide(n *sandbox.Network, nodes nodeList, from string) error {
 	had := len(n.Machines) + len(n.Openings)
-	from = ns.portOf(from)
-	id, is := ns.nodeNamed(from)
+	from = nodes.portOf(from)
+	id, is := nodes.nodeNamed(from)
 	if !is { // one that was removed is known by its id alone
 		id = sandbox.NodeID(from)
 	}
@@ -89,14 +90,29 @@ func (ns *Networks) hide(n *sandbox.Network, from string) error {
 	return nil
 }
 
+// nodeList is the cluster's nodes, each with the address by which others reach it.
+type nodeList []cluster.Node
+
+func (ns *Networks) nodeList() nodeList {
+	all := ns.cluster.Fleet.List(time.Now())
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	for i := range all {
+		if n := ns.nodes[all[i].ID]; n != nil && all[i].Address == "" { // the server's own node has that of its tunnel alone
+			all[i].Address = n.part.Endpoint
+		}
+	}
+	return all
+}
+
 // nodeNamed returns the node that has a name, an id or an address.
-func (ns *Networks) nodeNamed(text string) (sandbox.NodeID, bool) {
-	n, is := ns.nodeBy(text)
+func (nodes nodeList) nodeNamed(text string) (sandbox.NodeID, bool) {
+	n, is := nodes.nodeBy(text)
 	return n.ID, is
 }
 
-func (ns *Networks) nodeBy(text string) (cluster.Node, bool) {
-	for _, n := range ns.cluster.Fleet.List(time.Now()) {
+func (nodes nodeList) nodeBy(text string) (cluster.Node, bool) {
+	for _, n := range nodes {
 		if strings.EqualFold(text, n.Name) || text == string(n.ID) || text != "" && text == hostOf(n.Address) {
 			return n, true
 		}
@@ -114,12 +130,12 @@ func hostOf(at string) string {
 }
 
 // portOf returns the port of a node with the node's address in place of its name or id; everything else as it is.
-func (ns *Networks) portOf(text string) string {
+func (nodes nodeList) portOf(text string) string {
 	host, port, is := strings.Cut(text, ":")
 	if !is {
 		return text
 	}
-	if n, known := ns.nodeBy(host); known && hostOf(n.Address) != "" {
+	if n, known := nodes.nodeBy(host); known && hostOf(n.Address) != "" {
 		return net.JoinHostPort(hostOf(n.Address), port)
 	}
 	return text

@@ -180,6 +180,8 @@ func (p *paths) describe(one *peer, out *agentv1.NodeConnection) {
 		latency = around.Latency
 	case out.GetReason() != "" && around.Err != nil:
 		out.Reason += fmt.Sprintf("; nor by way of a server: %v", around.Err)
+	case out.GetReason() == "" && direct.Silent >= missedAfter: // the last handshake says nothing of now
+		out.Reason = fmt.Sprintf("no answer for %s: the node is cut off, or its daemon is stopped", direct.Silent.Round(time.Second))
 	}
 	if latency > 0 {
 		out.Latency = durationpb.New(latency)

@@ -121,8 +121,23 @@ func TestLaunchedMachine(t *testing.T) {
 	lab := harness.NewLab(t)
 	m := lab.Machine("machine5")
 	c := harness.Gather(t, lab, m)
-	if out, code := m.Launch(t.Context(), hasty("--base-sources", "dir:"+harness.Tree(t), "--id", "1")...); code != 0 || !strings.Contains(out, "cloister launch --id 2 --token ") {
+	if out, code := m.Launch(t.Context(), hasty("--base-sources", "dir:"+harness.Tree(t), "--id", "1", "--node-labels", "rack=a")...); code != 0 || !strings.Contains(out, "cloister launch --id 2 --token ") {
 		t.Fatalf("launched without a token: exit code %d, %s; want the command for the others", code, out)
+	}
+	if all, err := c.Client().Nodes(t.Context()); err != nil || len(all) != 1 || all[0].Labels["rack"] != "a" {
+		t.Errorf("nodes: %+v, %v; want the founder with its label", all, err)
+	}
+	for _, step := range [][2]string{
+		{"doctor", "let in 3003/tcp, 3006/udp, 3007/tcp, 3007/udp"},
+		{"connect 10.99.0.300", "is no IPv4 address"},
+		{"status --peers --dns", "want one of them"},
+		{"network create backend", "backend"},
+		{"network expose backend " + m.Name + ":8080 " + m.Addr.String(), m.Name},
+		{"network show backend", m.Addr.String() + ":8080"},
+	} {
+		if out, _ := try(t, m, strings.Fields(step[0])...); !strings.Contains(out, step[1]) {
+			t.Errorf("%s: %s; want %q", step[0], out, step[1])
+		}
 	}
 	resumes(t, c, m)
 	nothingLeft(t, m)
@@ -140,6 +155,9 @@ func launchesRefused(t *testing.T, c *harness.Cluster, launch func(id int, token
 	}
 	if out, code := try(t, c.Nodes[2], "status", "--peers"); code == 0 || !strings.Contains(out, "is 2 already") {
 		t.Errorf("asked later why it is not there: exit code %d, %s", code, out)
+	}
+	if out, code := try(t, c.Nodes[2], "wait", "--timeout", "20s"); code == 0 || !strings.Contains(out, "is 2 already") || strings.Contains(out, "after 20s") {
+		t.Errorf("waited for: exit code %d, %s; want the reason at once", code, out)
 	}
 	if out, code := try(t, c.Nodes[2], "resume"); code == 0 || !strings.Contains(out, "is 2 already") {
 		t.Errorf("resumed as what it cannot be: exit code %d, %s", code, out)
@@ -184,6 +202,9 @@ func cutInTwo(t *testing.T, c *harness.Cluster) {
 	c.Wait("both halves to notice", func(ctx context.Context) bool {
 		one, other := machineOf(ctx, c.Server), machineOf(ctx, five)
 		return peers(&one) == 1 && peers(&other) == 2 && nodeState(ctx, c, five) != "ready"
+	})
+	c.Wait("a connection to say that it fails", func(ctx context.Context) bool {
+		return slices.ContainsFunc(machineOf(ctx, five).Connections, func(to client.Connection) bool { return to.To == near.NodeID && to.Reason+to.Relayed != "" })
 	})
 	here := inNetwork(t, c, c.Server, "backend", "here")
 	there := localSandbox(t, four, "--network", "backend", "--name", "there")

@@ -30,6 +30,10 @@ func TestLaunchedWhole(t *testing.T) {
 	inside(two, 0, append(launch, "3", "--node-name", two.Name, one.Addr.String())...)
 	inside(two, 0, program, "reset", "--yes") // it waits, and has nothing that would be lost
 	wiped(t, two)
+	const elsewhere = "/var/lib/cloister/elsewhere"
+	inside(two, 0, append(launch, "3", "--data-dir", elsewhere, "--node-name", two.Name, one.Addr.String())...)
+	inside(two, 0, "env", "CLOISTER_DATA_DIR="+elsewhere, program, "reset", "--yes")
+	wiped(t, two)
 	inside(one, 0, append(launch, "1", "--node-name", one.Name, "--domain", "sandbox.test:3002", "--proxy-addr", "0.0.0.0:3002", "--dns-addr", one.Addr.String()+":53")...)
 	inside(two, 0, append(launch, "2", "--node-name", two.Name, one.Addr.String())...)
 	inside(two, 0, "sh", "-c", "rm -f /etc/resolv.conf && echo nameserver "+one.Addr.String()+" > /etc/resolv.conf")

@@ -25,6 +25,9 @@ import (
 
 // installFlags say which machines, and how they are worked on.
 type installFlags struct {
+	// dataDir goes before that of the settings; empty for none.
+	dataDir string
+
 	file, mode, settings string
 	ignore, limit        []string
 	yes, dryRun, force   bool
@@ -93,10 +96,13 @@ func (mc machineCommands) installer(f *installFlags, check bool) (*fleet.Install
 		return nil, &command.UsageError{Err: err}
 	}
 	if mc.Target.Flagged("data-dir") {
+		f.dataDir = mc.Target.DataDir
+	}
+	if f.dataDir != "" {
 		if settings == nil {
 			settings = make(map[string]any)
 		}
-		settings["data-dir"] = mc.Target.DataDir
+		settings["data-dir"] = f.dataDir
 	}
 	given, err := f.readBundle(&settings)
 	if err != nil {

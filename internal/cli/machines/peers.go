@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/config"
 	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/reach"
+	"github.com/cloister-dev/cloister/internal/socket"
 )
 
 // machine returns what the machine that this runs on knows by itself.
@@ -30,12 +31,12 @@ func (mc machineCommands) machine(ctx context.Context) (client.Machine, error) {
 	return machineAt(ctx, mc.Target.Socket())
 }
 
-func machineAt(ctx context.Context, socket string) (client.Machine, error) {
-	local := reach.NewLocal(socket, "cloister resume")
+func machineAt(ctx context.Context, path string) (client.Machine, error) {
+	local := reach.NewLocal(path, "cloister resume")
 	defer local.Close()
 	m, err := local.API.Machine(ctx)
 	if err != nil {
-		return m, whyStopped(local.Check(err), filepath.Dir(socket))
+		return m, whyStopped(local.Check(err), filepath.Dir(path))
 	}
 	return m, nil
 }
@@ -95,7 +96,13 @@ func (a *aspects) flags(c *cobra.Command) {
 	f.BoolVar(&a.connections, "connections", false, "how this node reaches others for sandboxes in networks")
 	f.BoolVar(&a.ipam, "ipam", false, "the addresses that this node gives to sandboxes in networks")
 	f.BoolVar(&a.dns, "dns", false, "the names that this node answers to sandboxes in networks")
-	c.MarkFlagsMutuallyExclusive("targets", "peers", "connections", "ipam", "dns", "welcome")
+	c.PreRunE = func(*cobra.Command, []string) error {
+		given := slices.DeleteFunc([]string{"targets", "peers", "connections", "ipam", "dns", "welcome"}, func(name string) bool { return !f.Changed(name) })
+		if len(given) > 1 {
+			return &command.UsageError{Err: fmt.Errorf("--%s: want one of them; `cloister inspect` shows everything at once", strings.Join(given, ", --"))}
+		}
+		return nil
+	}
 }
 
 func (a *aspects) any() bool { return a.targets || a.peers || a.connections || a.ipam || a.dns }
@@ -144,6 +151,12 @@ func nodeName(m *client.Machine, id string) string {
 	}
 	for _, p := range m.Peers {
 		if _, of, _ := strings.Cut(p.Member, "/"); of == id && of != "" {
+			return p.Name
+		}
+		at := func(c client.Connection) bool {
+			return c.To == id && socket.Hostname(c.Endpoint) == socket.Hostname(p.Address)
+		}
+		if strings.HasPrefix(p.Member, "server/") && p.Address != "" && slices.ContainsFunc(m.Connections, at) { // its node has another id
 			return p.Name
 		}
 	}

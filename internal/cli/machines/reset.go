@@ -9,8 +9,10 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/config"
 )
 
 func (mc machineCommands) resetCommand() *cobra.Command {
@@ -32,6 +34,15 @@ func (mc machineCommands) resetCommand() *cobra.Command {
 func (mc machineCommands) reset(c *cobra.Command, f *installFlags) error {
 	if f.file == "" {
 		f.mode = modeOne
+		flags := pflag.NewFlagSet("reset", pflag.ContinueOnError)
+		config.Flags(flags)
+		cfg, err := config.Load(flags, mc.Environ)
+		if err != nil {
+			return &command.UsageError{Err: err}
+		}
+		if cfg.DataDir != config.Default().DataDir && f.settings == "" { // the environment names it, as for `cloister launch`
+			f.dataDir = cfg.DataDir
+		}
 	}
 	in, err := mc.installer(f, false)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/launch"
 	"github.com/cloister-dev/cloister/internal/reach"
 )
 
@@ -75,6 +76,12 @@ func (mc machineCommands) wait(ctx context.Context, what string, patience time.D
 		case within.Err() != nil: // the last answer is that of the end
 		case err != nil && !passes(err):
 			return err
+		case err != nil && mc.Target.APIURL == "":
+			err = whyStopped(err, mc.Target.DataDir)
+			if launch.WasRefused(mc.Target.DataDir) {
+				return err
+			}
+			why = err.Error()
 		case err != nil:
 			why = err.Error()
 		default:
@@ -85,7 +92,7 @@ func (mc machineCommands) wait(ctx context.Context, what string, patience time.D
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			return &command.StateError{Err: fmt.Errorf("not %s after %s: %s", what, patience, why)}
+			return &command.StateError{Err: fmt.Errorf("not %s after %s: %s", strings.Replace(what, "ipam", "ready to give out addresses", 1), patience, why)}
 		case <-tick.C:
 		}
 	}
@@ -106,6 +113,9 @@ func (mc machineCommands) isReady(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", cn.Check(err)
 	}
+	if st.Member != nil && st.Member.Refused != "" {
+		return st.Member.Refused, nil
+	}
 	if !st.Ready { // a node whose server is away is ready: what runs there goes on
 		return "the daemon is starting", nil
 	}
@@ -114,8 +124,15 @@ func (mc machineCommands) isReady(ctx context.Context) (string, error) {
 
 func (mc machineCommands) hasAddresses(ctx context.Context) (string, error) {
 	m, err := mc.machine(ctx)
-	if err != nil || m.Addresses.Ready {
+	if err != nil {
 		return "", err
+	}
+	if m.Addresses.Ready {
+		local := client.NewLocal(mc.Target.Socket())
+		defer local.Close()
+		if st, err := local.Status(ctx); err == nil && st.Member != nil { // those of a removed node become another's
+			return st.Member.Refused, nil
+		}
 	}
 	return m.Addresses.Reason, nil
 }
