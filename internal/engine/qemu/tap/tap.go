@@ -133,8 +133,9 @@ func (d *Device) join(nl *netlink.Handle) error {
 	if err != nil {
 		return err
 	}
-	for _, setting := range []string{"net/ipv4/ip_forward", "net/ipv4/conf/" + tapName + "/proxy_arp"} {
-		if err := os.WriteFile("/proc/sys/"+setting, []byte("1"), 0); err != nil {
+	// By default the kernel holds a proxy's answer to ARP back for up to 0.8 s, and the machine's first packet waits for that.
+	for setting, value := range map[string]string{"ip_forward": "1", "conf/" + tapName + "/proxy_arp": "1", "neigh/" + tapName + "/proxy_delay": "0"} {
+		if err := os.WriteFile("/proc/sys/net/ipv4/"+setting, []byte(value), 0); err != nil {
 			return err
 		}
 	}
