@@ -319,6 +319,19 @@ func (im *Images) Show(ctx context.Context, name string) (Image, error) {
 	return Image{}, sandbox.NotFoundf("image %.140q does not exist: `cloister image ls` shows those that do", name)
 }
 
+// SoleNames returns the names that find nothing once an image is removed: its own, and that of its family where it is the last one.
+func (im *Images) SoleNames(ctx context.Context, name string) []string {
+	i, err := im.Get(ctx, name)
+	if err != nil {
+		return nil
+	}
+	return slices.DeleteFunc([]string{i.Name, i.Family}, func(ref string) bool {
+		return ref == "" || slices.ContainsFunc(im.cfg.Records.DiskImages(), func(o sandbox.DiskImage) bool {
+			return o.Project == i.Project && o.Name != i.Name && (o.Name == ref || o.Family == ref)
+		})
+	})
+}
+
 // Remove deletes an image, or gives up making it. Machines that began with it go on. Errors: ErrNotFound.
 func (im *Images) Remove(ctx context.Context, name string) error {
 	if im.work.stop(sandbox.ScopeOf(ctx).Project().NameKey(name)) {

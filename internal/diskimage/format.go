@@ -1,11 +1,11 @@
 package diskimage
 
 import (
-	"archive/zip"
 	"bytes"
 	"compress/bzip2"
 	"compress/gzip"
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"os"
@@ -32,6 +32,8 @@ const (
 // kind is what a file is, by how it begins.
 type kind struct {
 	begins, what string
+	// at is where in the first sector begins stands.
+	at int
 	// unpack reads what is in the file; nil where that is a disk of another program, whose format qemu-img calls format.
 	unpack func(f *os.File, size int64) (io.Reader, error)
 	format string
@@ -48,29 +50,8 @@ func kinds() []kind {
 		{begins: "<<< ", what: "a VirtualBox disk", format: "vdi"},
 		{begins: "conectix", what: "a Virtual PC disk", format: "vpc"},
 		{begins: "vhdxfile", what: "a Hyper-V disk", format: "vhdx"},
+		{begins: "ustar", at: 257, what: "tar", unpack: untar},
 	}
-}
-
-// unzip reads the only file of an archive.
-func unzip(f *os.File, size int64) (io.Reader, error) {
-	r, err := zip.NewReader(f, size)
-	if err != nil {
-		return nil, err
-	}
-	var only *zip.File
-	for _, file := range r.File {
-		if file.FileInfo().IsDir() {
-			continue
-		}
-		if only != nil {
-			return nil, sandbox.Invalidf("the archive has %.80q and %.80q: want one disk in it", only.Name, file.Name)
-		}
-		only = file
-	}
-	if only == nil {
-		return nil, sandbox.Invalidf("the archive is empty")
-	}
-	return only.Open()
 }
 
 // plain returns a file with the same disk that is qcow2 or raw: the same one, or another one that drop deletes.
@@ -81,10 +62,13 @@ func (im *Images) plain(ctx context.Context, path string) (plain string, drop fu
 			_ = os.Remove(p) // the next start does it
 		}
 	}
-	for range maxLayers {
+	for {
 		k, err := kindOf(path)
 		if err != nil || k == nil {
 			return path, drop, err
+		}
+		if len(made) == maxLayers {
+			return "", drop, sandbox.Invalidf("the file is packed more than %d times", maxLayers)
 		}
 		next, err := os.CreateTemp(im.cfg.Dir, workPrefix)
 		if err != nil {
@@ -103,7 +87,6 @@ func (im *Images) plain(ctx context.Context, path string) (plain string, drop fu
 		}
 		path = next.Name()
 	}
-	return "", drop, sandbox.Invalidf("the file is packed more than %d times", maxLayers)
 }
 
 // kindOf returns what a file is; nil for one that is a disk as it is, or nothing at all.
@@ -113,17 +96,31 @@ func kindOf(path string) (*kind, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
-	start := make([]byte, 16)
-	n, err := io.ReadFull(f, start)
+	start := make([]byte, sectorBytes)
+	_, err = io.ReadFull(f, start)
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	for _, k := range kinds() {
-		if bytes.HasPrefix(start[:n], []byte(k.begins)) {
+		if bytes.HasPrefix(start[k.at:], []byte(k.begins)) {
+			if k.format == "vdi" {
+				return &k, checkVDI(f, start)
+			}
 			return &k, nil
 		}
 	}
 	return nil, nil //nolint:nilnil // as it says
+}
+
+// checkVDI refuses a file that ends before the last of the blocks that its header counts, which qemu-img would read as zeros.
+func checkVDI(f *os.File, head []byte) error {
+	const dataAt, blockBytes, blocksUsed = 0x158, 0x178, 0x184
+	field := func(at int) int64 { return int64(binary.LittleEndian.Uint32(head[at:])) }
+	info, err := f.Stat()
+	if err == nil && field(blocksUsed) > 0 && (info.Size()-field(dataAt))/field(blocksUsed) < field(blockBytes) {
+		err = sandbox.Invalidf("the file is a VirtualBox disk that is cut off")
+	}
+	return err
 }
 
 func unpack(ctx context.Context, k *kind, path string, to *os.File) error {
@@ -140,6 +137,9 @@ func unpack(ctx context.Context, k *kind, path string, to *os.File) error {
 	if err == nil {
 		err = writeSparse(contextReader{ctx, from}, to)
 	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return sandbox.Invalidf("unpack %s: the file is cut off", k.what)
+	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, sandbox.ErrInvalid) && !errors.Is(err, sandbox.ErrExhausted) {
 		err = sandbox.Invalidf("unpack %s: %v", k.what, err)
 	}
@@ -150,7 +150,7 @@ func unpack(ctx context.Context, k *kind, path string, to *os.File) error {
 func writeSparse(from io.Reader, to *os.File) error {
 	buf, zeros := make([]byte, copyBytes), make([]byte, copyBytes)
 	for at := int64(0); ; {
-		n, err := io.ReadFull(from, buf)
+		n, err := fill(from, buf)
 		if n > 0 && !bytes.Equal(buf[:n], zeros[:n]) {
 			if err := roomFor(to); err != nil {
 				return err
@@ -161,7 +161,7 @@ func writeSparse(from io.Reader, to *os.File) error {
 		}
 		at += int64(n)
 		switch {
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		case errors.Is(err, io.EOF):
 			return to.Truncate(at)
 		case err != nil:
 			return err
@@ -169,6 +169,16 @@ func writeSparse(from io.Reader, to *os.File) error {
 			return sandbox.Invalidf("it has more than %d GiB when it is unpacked", maxUnpacked>>30)
 		}
 	}
+}
+
+// fill is io.ReadFull that returns the reader's own error: io.ErrUnexpectedEOF is that of a stream that is cut off.
+func fill(from io.Reader, buf []byte) (n int, err error) {
+	for n < len(buf) && err == nil {
+		var more int
+		more, err = from.Read(buf[n:])
+		n += more
+	}
+	return n, err
 }
 
 // roomFor refuses to fill the disk, on which the cluster's records are too.
@@ -192,6 +202,9 @@ func formatOf(f io.ReaderAt, size int64) (sandbox.DiskFormat, int64, error) {
 	}
 	if start = start[:n]; qcow2.Is(start) {
 		h, err := qcow2.Read(f, size)
+		if err == nil {
+			err = qcow2.CheckWhole(f, size)
+		}
 		if errors.Is(err, qcow2.ErrRefused) {
 			err = sandbox.Invalidf("%v", err)
 		}
@@ -201,6 +214,9 @@ func formatOf(f io.ReaderAt, size int64) (sandbox.DiskFormat, int64, error) {
 		if bytes.HasPrefix(start, []byte(begin)) {
 			return "", 0, sandbox.Invalidf("the file is %s: want a whole disk", what)
 		}
+	}
+	if bytes.HasPrefix(start, []byte("QED\x00")) {
+		return "", 0, sandbox.Invalidf("the file is a QED disk: `qemu-img convert -O qcow2 FILE disk.qcow2` makes one that can be used")
 	}
 	if size < sectorBytes || size%sectorBytes != 0 {
 		return "", 0, sandbox.Invalidf("the file is no disk: it is none of the known formats, and a raw disk has whole sectors of %d bytes, not %d bytes in all", sectorBytes, size)

@@ -13,6 +13,7 @@ func TestFormatOf(t *testing.T) {
 	for name, test := range map[string]struct{ file, want string }{
 		"raw":        {strings.Repeat("\x00", 1024), ""},
 		"parts":      {"# Disk DescriptorFile\n" + strings.Repeat("\n", 1002), "other files"},
+		"qed":        {"QED" + strings.Repeat("\x00", 509), "convert"},
 		"text":       {"no disk at all", "no disk"},
 		"empty":      {"", "no disk"},
 		"half qcow2": {"QFI\xfb" + strings.Repeat("\x00", 508), "version is 0"},

@@ -12,16 +12,21 @@ import (
 	"github.com/cloister-dev/cloister/internal/vm"
 )
 
-// TestLies takes disks of other programs that are not what they say, or would have the server read files of its own.
-func TestLies(t *testing.T) {
+// converting returns images that have qemu-img.
+func converting(t *testing.T) *Images {
+	t.Helper()
 	if _, err := exec.LookPath("qemu-img"); err != nil || os.Geteuid() != 0 {
 		if os.Getenv("REQUIRE_HOSTS") == "1" { //nolint:forbidigo // the switch of the tests themselves
 			t.Fatalf("this test needs root and qemu-img: %v", err)
 		}
 		t.Skip("this test needs root and qemu-img")
 	}
-	dir := t.TempDir()
-	im := New(nil, Config{Dir: t.TempDir(), Convert: vm.Converter(filepath.Join(t.TempDir(), "root"))})
+	return New(nil, Config{Dir: t.TempDir(), Convert: vm.Converter(filepath.Join(t.TempDir(), "root"))})
+}
+
+// TestLies takes disks of other programs that are not what they say, or would have the server read files of its own.
+func TestLies(t *testing.T) {
+	im, dir := converting(t), t.TempDir()
 	disk := func(name, format string, more ...string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "qemu-img", append(append([]string{"create", "-q", "-f", format}, more...), name, "4M")...)

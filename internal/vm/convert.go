@@ -52,7 +52,15 @@ func Converter(root string) func(ctx context.Context, from, format, to string) e
 			Root: root, Program: program, Args: []string{"convert", "-q", "-f", format, "-O", "qcow2", "/from", "/to"}, MaxFileBytes: free,
 			Binds: []jail.Bind{{From: from, At: "/from"}, {From: to, At: "/to", Writable: true}},
 		}
-		if _, err := runTool(ctx, spec); err != nil {
+		if format == "vmdk" { // a conversion reads zeros behind the end of a file that is cut off
+			check := *spec
+			check.Args = []string{"check", "-q", "-f", format, "/from"}
+			_, err = runTool(ctx, &check)
+		}
+		if err == nil {
+			_, err = runTool(ctx, spec)
+		}
+		if err != nil {
 			if _, refused := errors.AsType[*exitError](err); refused {
 				return sandbox.Invalidf("read a disk of the format %s: %v", format, err)
 			}

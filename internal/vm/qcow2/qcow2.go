@@ -1,6 +1,6 @@
 // Package qcow2 reads the headers of disk images, refuses those that would lead QEMU to other files, and writes empty overlays.
 //
-// It knows the format from QEMU's docs/interop/qcow2.txt, and reads nothing but the header: no table, no data.
+// It knows the format from QEMU's docs/interop/qcow2.txt, and reads the header and the tables, never data.
 package qcow2
 
 import (

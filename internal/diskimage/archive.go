@@ -1,0 +1,88 @@
+package diskimage
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// mayBeDisk leaves out of an archive what accompanies disks: the description of an appliance, checksums, notes, and what macOS adds.
+func mayBeDisk(info fs.FileInfo) bool {
+	name := strings.ToLower(info.Name())
+	beside := []string{".ovf", ".mf", ".cert", ".nvram", ".vmx", ".vbox", ".txt", ".md", ".sha256", ".ds_store"}
+	return info.Mode().IsRegular() && !strings.HasPrefix(name, "._") && !slices.Contains(beside, path.Ext(name))
+}
+
+func checkOneDisk(names []string) error {
+	switch len(names) {
+	case 0:
+		return sandbox.Invalidf("the archive has no disk")
+	case 1:
+		return nil
+	}
+	return sandbox.Invalidf("the archive has %.80q and %.80q: want one disk in it", names[0], names[1])
+}
+
+// unzip reads the only disk of an archive.
+func unzip(f *os.File, size int64) (io.Reader, error) {
+	r, err := zip.NewReader(f, size)
+	if err != nil {
+		return nil, err
+	}
+	var only *zip.File
+	var names []string
+	for _, file := range r.File {
+		if mayBeDisk(file.FileInfo()) {
+			only, names = file, append(names, file.Name)
+		}
+	}
+	if err := checkOneDisk(names); err != nil {
+		return nil, err
+	}
+	const encrypted = 1
+	if only.Flags&encrypted != 0 {
+		return nil, sandbox.Invalidf("the archive is encrypted: unpack it, and add the disk")
+	}
+	return only.Open()
+}
+
+// untar reads the only disk of an archive, such as an OVA.
+func untar(f *os.File, size int64) (io.Reader, error) {
+	var names []string
+	for r := tar.NewReader(io.NewSectionReader(f, 0, size)); len(names) < 2; {
+		name, err := nextDisk(r)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, name)
+	}
+	if err := checkOneDisk(names); err != nil {
+		return nil, err
+	}
+	r := tar.NewReader(f)
+	_, err := nextDisk(r)
+	return r, err
+}
+
+func nextDisk(r *tar.Reader) (string, error) {
+	for {
+		head, err := r.Next()
+		if err != nil {
+			return "", err
+		}
+		if head.Typeflag != tar.TypeXGlobalHeader && mayBeDisk(head.FileInfo()) {
+			return head.Name, nil
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package qcow2
+
+import (
+	"encoding/binary"
+	"io"
+	"slices"
+)
+
+const (
+	offsetMask     = 0x00fffffffffffe00
+	compressedFlag = 1 << 62
+	zeroFlag       = 1
+	// maxFirstTable is QEMU's limit, in bytes.
+	maxFirstTable = 32 << 20
+)
+
+// CheckWhole refuses an image that Read has taken and whose clusters begin behind the end of its file: QEMU would read zeros there. Errors: ErrRefused, those of r.
+func CheckWhole(r io.ReaderAt, size int64) error {
+	be := binary.BigEndian
+	head := make([]byte, headerBytes3)
+	if _, err := r.ReadAt(head, 0); err != nil {
+		return refused("its header is cut off")
+	}
+	cut := refused("parts of its disk lie behind the end of the file: it is cut off, or damaged")
+	bits, entries, step := be.Uint32(head[20:]), be.Uint32(head[36:]), entryBytes
+	if be.Uint32(head[4:]) == 3 && be.Uint64(head[72:])&extendedL2 != 0 {
+		step *= 2
+	}
+	if entries > maxFirstTable/entryBytes {
+		return refused("its first table has %d entries", entries)
+	}
+	first, second := make([]byte, entries*entryBytes), make([]byte, 1<<bits)
+	if _, err := r.ReadAt(first, int64(be.Uint64(head[40:]))); err != nil { //nolint:gosec // Read has found it within the file
+		return err
+	}
+	room := size // for second tables, which bounds the work on a file that names one again and again
+	for entry := range slices.Chunk(first, entryBytes) {
+		at := int64(be.Uint64(entry) & offsetMask)
+		if at == 0 {
+			continue
+		}
+		if room -= int64(len(second)); room < 0 || at+int64(len(second)) > size {
+			return cut
+		}
+		if _, err := r.ReadAt(second, at); err != nil {
+			return err
+		}
+		for cluster := range slices.Chunk(second, step) {
+			if startOf(be.Uint64(cluster), bits) >= uint64(max(size, 0)) {
+				return cut
+			}
+		}
+	}
+	return nil
+}
+
+// startOf returns where the data of an entry in a second table begins; 0 where it has none.
+func startOf(entry uint64, clusterBits uint32) uint64 {
+	switch {
+	case entry&compressedFlag != 0:
+		return entry & (1<<(70-clusterBits) - 1)
+	case entry&zeroFlag != 0:
+		return 0
+	}
+	return entry & offsetMask
+}
