@@ -33,9 +33,9 @@ func download(tb testing.TB, dir, arch, name string) {
 	}
 	defer func() { _ = os.RemoveAll(work) }() // it is nobody's
 	apt := lists(tb, work, arch)
-	kind, _, _ := strings.Cut(name, "-cloud-")
+	kind, _, kernel := strings.Cut(name, "-cloud-")
 	for line := range strings.Lines(Output(tb, work, "apt-cache", append(apt, "depends", "--important", name)...)) {
-		if v, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: "); ok && strings.HasPrefix(v, kind+"-") {
+		if v, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: "); ok && kernel && strings.HasPrefix(v, kind+"-") {
 			name = v
 		}
 	}
