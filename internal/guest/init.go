@@ -144,7 +144,7 @@ func (s *Server) configureMachine(r *http.Request, q *initRequest) {
 			s.log.LogAttrs(r.Context(), slog.LevelWarn, "settings not applied in full", slog.String("op", what), slog.Any("err", err))
 		}
 	}
-	if q.Timestamp != "" && s.cfg.Init {
+	if q.Timestamp != "" && (s.cfg.Init || s.cfg.Badge.ID != "") {
 		try("set the clock", setClock(q.Timestamp))
 	}
 	if q.Hostname != "" {

@@ -73,7 +73,7 @@ func (m *machine) resize(ctx context.Context, vm *sandbox.VM) error {
 	case more.DiskBytes == 0:
 		return nil
 	case more.DiskBytes < 0:
-		return sandbox.Invalidf("disk of %d bytes: virtual machine %s has %d, and disks only grow: what is at the end would be lost", vm.DiskBytes, rec.Name, rec.DiskBytes)
+		return sandbox.Invalidf("disk of %s: virtual machine %s has %s, and disks only grow: what is at the end would be lost", sandbox.ShowBytes(vm.DiskBytes), rec.Name, sandbox.ShowBytes(rec.DiskBytes))
 	}
 	if err := m.cfg.Room.Claim(ctx, "the disk of virtual machine "+rec.Name, more); err != nil {
 		return err

@@ -75,6 +75,7 @@ func (m *machine) tell(ctx context.Context, r *run, rec *record, action sandbox.
 			command = "system_wakeup"
 		}
 		r.trouble.Store(nil)
+		defer m.setClock()
 	case sandbox.VMReset:
 		if err := r.client.Do(ctx, "system_reset", nil, nil); err != nil {
 			return err
@@ -102,6 +103,9 @@ func (m *machine) turnOff(r *run, rec *record, grace time.Duration, again bool) 
 	})
 	if err != nil {
 		return err
+	}
+	if grace == 0 {
+		r.off.CompareAndSwap(&offAsked, &offAtOnce)
 	}
 	if begun {
 		r.hurry()

@@ -20,7 +20,7 @@ const (
 )
 
 // Dial connects to a port of the system inside. One on which nobody listens is a connection that ends at once.
-// Errors: ErrNotFound, ErrConflict while the machine is off, ErrInvalid, ErrUnavailable.
+// Errors: ErrNotFound, ErrConflict while the machine is off or stands still, ErrInvalid, ErrUnavailable.
 func (ms *Machines) Dial(ctx context.Context, id sandbox.VMID, port int) (net.Conn, error) {
 	m, err := ms.find(id)
 	if err != nil {
@@ -32,6 +32,9 @@ func (ms *Machines) Dial(ctx context.Context, id sandbox.VMID, port int) (net.Co
 		return nil, sandbox.Invalidf("port %d: want 1 to %d", port, lowPorts-1)
 	case r == nil || rec.Network == nil:
 		return nil, sandbox.Conflictf("virtual machine %s is %s: start it first", rec.Name, rec.Status.State)
+	}
+	if err := checkAwake(&rec); err != nil {
+		return nil, err
 	}
 	at := port
 	if port < leastOpen {
@@ -48,21 +51,28 @@ func (ms *Machines) Dial(ctx context.Context, id sandbox.VMID, port int) (net.Co
 	return c, nil
 }
 
+func checkAwake(rec *record) error {
+	if rec.Status.State == sandbox.VMPaused || rec.Status.State == sandbox.VMSuspended {
+		return sandbox.Conflictf("virtual machine %s is %s: resume it first", rec.Name, rec.Status.State)
+	}
+	return nil
+}
+
 // errRefused is for those who know it from other guests.
 func errRefused(port int, name string) error {
 	return fmt.Errorf("port %d of virtual machine %s: %w: %w", port, name, sandbox.ErrUnavailable, syscall.ECONNREFUSED)
 }
 
 // Reach is Dial for proxies. The agent inside, where there is one, leads to servers that listen on the system's loopback alone, too, and says where nobody
-// listens. Errors: as of Dial, ErrConflict also for a machine that stands still, and one that is ECONNREFUSED where nobody listens.
+// listens. Errors: as of Dial, and one that is ECONNREFUSED where nobody listens.
 func (ms *Machines) Reach(ctx context.Context, id sandbox.VMID, port int) (net.Conn, error) {
 	m, err := ms.find(id)
 	if err != nil {
 		return nil, err
 	}
 	rec, r := m.now()
-	if rec.Status.State == sandbox.VMPaused || rec.Status.State == sandbox.VMSuspended {
-		return nil, sandbox.Conflictf("virtual machine %s is %s: resume it first", rec.Name, rec.Status.State)
+	if err := checkAwake(&rec); err != nil {
+		return nil, err
 	}
 	if r != nil && port == sandbox.AgentPort && !r.agent.ask(ctx, m.probeAgent) {
 		return nil, errRefused(port, rec.Name)
@@ -89,15 +99,22 @@ var errNoAgent = errors.New("no agent runs inside")
 
 // probeAgent is a probe.
 func (m *machine) probeAgent(ctx context.Context) error {
-	if rec, _ := m.now(); rec.AgentToken == "" || rec.Status.State != sandbox.VMRunning && rec.Status.State != sandbox.VMStopping {
+	return m.callAgent(ctx, http.MethodGet, "/health", "")
+}
+
+// callAgent makes a request of the agent inside whose answer is empty.
+func (m *machine) callAgent(ctx context.Context, method, path, body string) error {
+	rec, _ := m.now()
+	if rec.AgentToken == "" {
 		return errNoAgent
 	}
 	way := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return m.Dial(ctx, m.id, sandbox.AgentPort) }}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://machine/health", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, method, "http://machine"+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
-	resp, err := (&http.Client{Transport: way}).Do(req)
+	req.Header.Set("X-Access-Token", rec.AgentToken)
+	resp, err := way.RoundTrip(req)
 	if err != nil {
 		return err
 	}

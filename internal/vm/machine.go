@@ -321,7 +321,7 @@ func running(vm *sandbox.VM) sandbox.Resources {
 func (m *machine) startAgain(ctx context.Context, why string) {
 	if err := m.do(ctx, sandbox.VMStart, 0); err != nil {
 		m.log.WarnContext(ctx, "a virtual machine was not started", slog.String("vm_id", string(m.id)), slog.String("when", why), slog.Any("err", err))
-		if release, err := m.take(ctx); err == nil {
+		if release, busy := m.take(ctx); busy == nil {
 			defer release()
 			_ = m.change(func(r *record) { r.Status.Reason = fmt.Sprintf("it was to be started %s: %v", why, err) }) // said in the log
 		}

@@ -90,6 +90,7 @@ func (m *machine) takeMemory(ctx context.Context, r *run) error {
 
 // goOn has a machine that was moved, or was to be, run again if it did. It requires the turn.
 func (m *machine) goOn(ctx context.Context, r *run) error {
+	defer m.setClock()
 	if r == nil {
 		return m.start(ctx)
 	}

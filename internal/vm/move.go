@@ -40,6 +40,7 @@ func (ms *Machines) Depart(ctx context.Context, id sandbox.VMID, to transit.Stre
 		_ = m.change(func(r *record) { *r = rec }) // the disk has just refused the other record
 	}
 	abort()
+	defer m.setClock()
 	return errors.Join(err, r.resume(ctx))
 }
 

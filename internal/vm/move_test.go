@@ -119,9 +119,10 @@ func (h *host) reopen(t *testing.T, ms *vm.Machines) *vm.Machines {
 
 func boot(t *testing.T, ms *vm.Machines, id sandbox.VMID, want string) {
 	t.Helper()
-	do(t, ms, id, sandbox.VMStart, 0)
+	if got, err := ms.Do(t.Context(), id, sandbox.VMStart, 0); err != nil || got.Status.State != sandbox.VMRunning {
+		t.Fatalf("a start answers %+v, %v", got.Status, err)
+	}
 	expect(t, console(t, ms, id), want)
-	await(t, ms, id, sandbox.VMRunning)
 }
 
 func halt(t *testing.T, ms *vm.Machines, id sandbox.VMID) {

@@ -106,6 +106,9 @@ func (m *machine) turnOn(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("start virtual machine %s: %w", rec.Name, err), m.clear(context.WithoutCancel(ctx), rec.Status))
 	}
 	m.begin(r)
+	if !rec.Moving {
+		_ = m.change(func(r *record) { r.Status = status(sandbox.VMRunning, "") }) // it runs all the same, and the next process asks QEMU
+	}
 	return nil
 }
 
