@@ -79,7 +79,18 @@ func (vs *VMs) Create(ctx context.Context, req *Request) (VM, error) {
 // Measure returns what a machine would hold. Errors: ErrInvalid for its size, ErrNotFound for the image.
 func (vs *VMs) Measure(ctx context.Context, req *Request) (sandbox.Resources, error) {
 	v, err := vs.draft(ctx, req)
+	if err == nil {
+		err = vs.checkFits(&v)
+	}
 	return v.Size(), err
+}
+
+// checkFits refuses a size with which a machine could never start: on its node or, without one, on any.
+func (vs *VMs) checkFits(v *sandbox.VM) error {
+	if d := vs.cluster.Fleet.Place(scheduler.Request{Resources: v.Size(), Engine: EngineName, Only: v.Node}, time.Now()); d.TooLarge {
+		return cluster.Refusal(d)
+	}
+	return nil
 }
 
 // draft is the record of a machine that is not made yet.
@@ -139,10 +150,11 @@ func checkSize(v *sandbox.VM, image *sandbox.DiskImage) error {
 	case v.MemoryBytes < leastMemory || v.MemoryBytes > mostMemory:
 		return sandbox.Invalidf("memory of %d bytes: want 16 MiB to 4 TiB, with its unit, as in 2GiB", v.MemoryBytes)
 	case v.DiskBytes < image.DiskBytes:
-		return sandbox.Invalidf("disk of %d bytes: image %s needs %d at least", v.DiskBytes, image.Name, image.DiskBytes)
-	case v.DiskBytes > mostDisk || v.DiskBytes%sectorBytes != 0:
-		return sandbox.Invalidf("disk of %d bytes: want whole sectors of %d bytes, and at most 64 TiB, as in 20GiB", v.DiskBytes, sectorBytes)
+		return sandbox.Invalidf("disk of %s: image %s needs %s at least", sandbox.ShowBytes(v.DiskBytes), image.Name, sandbox.ShowBytes(image.DiskBytes))
+	case v.DiskBytes > mostDisk || v.DiskBytes < 1:
+		return sandbox.Invalidf("disk of %d bytes: want at most 64 TiB, as in 20GiB", v.DiskBytes)
 	}
+	v.DiskBytes = (v.DiskBytes + sectorBytes - 1) / sectorBytes * sectorBytes
 	v.MemoryBytes = v.MemoryBytes >> 20 << 20 // boards have whole megabytes
 	return nil
 }

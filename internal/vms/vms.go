@@ -227,6 +227,9 @@ func (vs *VMs) Update(ctx context.Context, ref string, c Change) (VM, error) {
 		if err := checkSize(&next, &sandbox.DiskImage{}); err != nil {
 			return VM{}, err
 		}
+		if err := vs.checkFits(&next); err != nil {
+			return VM{}, err
+		}
 		if err := vs.put(ctx, v.Node, &next, nil); err != nil {
 			return VM{}, err
 		}
@@ -298,12 +301,15 @@ func (vs *VMs) Remove(ctx context.Context, ref string) error {
 	if vs.isMaking(v.ID) || vs.isMoving(v.ID) {
 		return sandbox.Conflictf("virtual machine %s is just being made or moved: try again in a moment", v.Name)
 	}
+	if _, connected := vs.cfg.Machines(v.Node); vs.cluster.Fleet.Has(v.Node) && (!connected || vs.cluster.Fleet.IsDown(v.Node)) {
+		return sandbox.Unavailablef("virtual machine %s stays, since node %s does not answer: try again once it does", v.Name, vs.cluster.Fleet.NameOf(v.Node))
+	}
 	if v, err = vs.cfg.Records.UpdateVM(ctx, v, func(v *sandbox.VM) error { v.Removing = true; return nil }); err != nil {
 		return err
 	}
 	if v.Node != "" && vs.cluster.Fleet.Has(v.Node) { // what a node had that left is gone with it
 		if err := vs.removeAt(ctx, v.Node, v.ID); err != nil {
-			return fmt.Errorf("remove virtual machine %s: %w", v.Name, err)
+			return fmt.Errorf("the removal of virtual machine %s has begun, and has to be repeated: %w", v.Name, err)
 		}
 	}
 	if err := vs.cfg.Records.DeleteVM(ctx, v); err != nil {

@@ -224,6 +224,9 @@ func (ws *Workshops) replace(ctx context.Context, workshop, participant string) 
 	if err != nil {
 		return p, err
 	}
+	if err := ws.measure(ctx, new(w)); err != nil { // the old machine stays where no new one can be made
+		return p, err
+	}
 	if err := ws.vacate(ctx, &w, &p); err != nil {
 		return p, err
 	}

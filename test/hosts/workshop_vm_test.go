@@ -31,6 +31,8 @@ func TestWorkshopOfVMs(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(7, "vm", "create", "other", "--image", "small", "--memory", "64MiB", "--disk", "64MiB") // the places are kept
+	run(6, "image", "rm", "small")
+	run(2, "workshop", "create", "huge", "--image", "small", "--memory", "3TiB", "--until", "1h", "--places", "1")
 	_, open, _ := strings.Cut(made.Link, "#")
 	id, token, _ := strings.Cut(open, ":")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*vmPatience)

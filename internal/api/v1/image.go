@@ -48,6 +48,11 @@ func (s *server) getImage(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *server) removeImage(w http.ResponseWriter, r *http.Request) error {
+	for _, name := range s.Images.SoleNames(r.Context(), r.PathValue("id")) {
+		if err := s.Workshops.CheckUnused(r.Context(), name); err != nil {
+			return err
+		}
+	}
 	if err := s.Images.Remove(r.Context(), r.PathValue("id")); err != nil {
 		return err
 	}
