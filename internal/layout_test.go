@@ -136,7 +136,7 @@ var mayImport = map[string][]string{
 	"internal/cli/people":    {"internal/cli/command", "internal/roster", "internal/sso", "internal/config", "internal/client", "internal/auth", "internal/reach"},
 	"internal/cli/inside":    {"internal/cli/command", "internal/sparse", "internal/gen/...", "internal/reach"},
 	"internal/cli/sandboxes": {"internal/cli/command", "internal/cli/inside", "internal/nfsserver", "internal/gen/...", "internal/config", "internal/client", "internal/recipe", "internal/reach", "internal/retry", "internal/bundle"},
-	"internal/cli/vms":       {"internal/cli/command", "internal/cli/inside", "internal/vm/badge", "internal/config", "internal/client", "internal/reach"},
+	"internal/cli/vms":       {"internal/cli/command", "internal/cli/inside", "internal/vm/badge", "internal/textfile", "internal/config", "internal/client", "internal/reach"},
 	"internal/cli/workshops": {"internal/cli/command", "internal/client", "internal/reach", "internal/roster"},
 	"internal/cli/machines":  {"internal/cli/command", "internal/cli/sandboxes", "internal/sandbox", "internal/textfile", "internal/config", "internal/daemon", "internal/datadir", "internal/enroll", "internal/launch", "internal/socket", "internal/install", "internal/client", "internal/auth", "internal/reach", "internal/bench", "internal/inventory", "internal/bundle", "internal/remote", "internal/fleet", "internal/machine", "internal/smoke"},
 	"internal/cli":           {"internal/cli/...", "internal/sandbox", "internal/config", "internal/client", "internal/reach"},

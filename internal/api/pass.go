@@ -18,12 +18,12 @@ func (op *operation) byCredential(secret string) error {
 	return op.identify(member.Key{ID: string(p.VM.ID) + "/" + p.Credential.Name, Name: p.Credential.Name, Project: p.VM.Project, Role: sandbox.KeyNone, ExpiresAt: p.Credential.ExpiresAt})
 }
 
-// checkPass refuses what the credential of a virtual machine does not open: all but the console, the screen and the SSH server of that one.
+// checkPass refuses what the credential of a virtual machine does not open: all but the description, the console, the screen and the SSH server of that one.
 func (op *operation) checkPass() error {
 	v, r := op.pass.VM, op.request
 	opens := false
 	switch op.pattern {
-	case "GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "POST /v1/vms/{id}/tickets":
+	case "GET /v1/vms/{id}", "GET /v1/vms/{id}/screenshot", "GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "POST /v1/vms/{id}/tickets":
 		opens = true
 	case "GET /v1/vms/{id}/ports/{port}":
 		opens = r.PathValue("port") == "22"

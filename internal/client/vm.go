@@ -28,6 +28,8 @@ type VM struct {
 	NodeID string `json:"node_id,omitempty"`
 	// Accel is how its processors are made: kvm or, many times slower, tcg.
 	Accel string `json:"accel,omitempty"`
+	// User is who was made inside at the first start.
+	User string `json:"user,omitempty"`
 	// Image is what its disk began as.
 	Image       string `json:"image"`
 	CPUs        int    `json:"cpus"`
@@ -92,7 +94,6 @@ type CreateVM struct {
 // CreatedVM answers POST /v1/vms: the only time that the password is shown.
 type CreatedVM struct {
 	VM
-	User     string `json:"user"`
 	Password string `json:"password,omitempty"`
 }
 

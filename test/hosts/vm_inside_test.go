@@ -36,6 +36,18 @@ func TestVMInside(t *testing.T) {
 	if out, code := d.CLI(t.Context(), "vm", "exec", "web", "--", "sh", "-c", "echo $HOME; exit 7"); code != 7 || !strings.Contains(out, "/home/ada") {
 		t.Errorf("exit code %d, %q; want that of the command, run by its user", code, out)
 	}
+	if out := run("vm", "exec", "web", "-e", "LATE=flag", "--", "echo $LATE"); out != "flag" {
+		t.Errorf("with a flag after the name: %q", out)
+	}
+	run("vm", "exec", "-u", "root", "web", "date -s 2001-01-01") // as after a long pause
+	run("vm", "pause", "web")
+	run("vm", "resume", "web")
+	eventually(t, vmPatience, func() error {
+		if out, code := d.CLI(t.Context(), "vm", "exec", "web", "date +%Y"); code != 0 || strings.Contains(out, "2001") {
+			return fmt.Errorf("the clock after a resume: exit code %d, %q", code, out)
+		}
+		return nil
+	})
 	page := filepath.Join(t.TempDir(), "index.html")
 	if err := os.WriteFile(page, []byte("from inside"), 0o600); err != nil {
 		t.Fatal(err)

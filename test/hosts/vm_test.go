@@ -115,6 +115,7 @@ func TestVM(t *testing.T) {
 	run("it was turned off", "vm", "show", "one")
 	run("early", "vm", "snapshot", "one", "early")
 	run("one", "vm", "resize", "one", "--disk", "128MiB", "--cpus", "1")
+	refused(2, "vm", "resize", "one", "--memory", "3TiB")
 	run("128MiB", "vm", "show", "one")
 	run("early", "vm", "rollback", "one", "early")
 	run("early", "vm", "forget", "one", "early")
@@ -123,7 +124,10 @@ func TestVM(t *testing.T) {
 	run("two", "vm", "rename", "one", "two")
 	run("two", "vm", "pause", "two")
 	run("it was paused", "vm", "show", "two")
+	refused(6, "vm", "connect", "two", "22")
 	run("two", "vm", "resume", "two")
+	run("two", "vm", "restart", "two")
+	run("running", "vm", "show", "two")
 	two := id("vm", "show", "two")
 	run("two", "vm", "rm", "two")
 	refused(3, "vm", "show", "two")
@@ -176,6 +180,10 @@ func TestClusterVM(t *testing.T) {
 	run("PNG", "vm", "screenshot", "one", "-")
 	c.Lab.Isolate(node)
 	c.Wait("the machine's state to be unknown", state("unknown"))
+	c.Wait("the node to be down", func(ctx context.Context) bool { n, err := c.Node(ctx, node); return err == nil && n.State == "down" })
+	if err := c.Client().RemoveVM(t.Context(), "one"); err == nil { // which changes nothing
+		t.Error("a machine was removed whose node is down")
+	}
 	c.Lab.Rejoin(node)
 	c.Wait("the machine to run, as it did all the time", state("running"))
 	talk(t, c.Client(), "one", "", "start 1")
@@ -242,7 +250,7 @@ func TestVMLinux(t *testing.T) {
 	run("vm", "create", "web", "--image", "linux", "--cpus", "1", "--memory", "256MiB", "--user", "ada", "--ssh-key", key+".pub")
 	talk(t, d.Client(), "web", "", "web is ready for ada")
 	for range 2 { // the second time by another process, which finds the port open
-		if out := run("vm", "ssh", "-u", "ada", "-i", key, "--ssh-option", "UserKnownHostsFile="+filepath.Join(home, "known"), "web", "hostname"); out != "web" {
+		if out := run("vm", "ssh", "-i", key, "web", "--ssh-option", "UserKnownHostsFile="+filepath.Join(home, "known"), "hostname"); out != "web" {
 			t.Errorf("by SSH: %q; want its host name", out)
 		}
 		d.Signal(syscall.SIGKILL)

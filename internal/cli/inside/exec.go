@@ -66,6 +66,10 @@ func (p *Place) Exec() *cobra.Command {
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
+			args, err := command.LateFlags(c, args)
+			if err != nil {
+				return err
+			}
 			g, err := p.Open(c.Context(), args[0], flags.user)
 			if err != nil {
 				return err

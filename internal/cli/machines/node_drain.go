@@ -83,6 +83,12 @@ func (nc nodeCommands) drainNode(ctx context.Context, node string, d client.Drai
 	if err := nc.Print(n, func(w io.Writer) { drainEnd(w, n) }); err != nil {
 		return err
 	}
+	machines, _ := cn.API.VMs(ctx) // as far as the caller sees them
+	for _, v := range machines {
+		if v.NodeID == n.ID {
+			_, _ = fmt.Fprintf(nc.Err, "warning: virtual machine %s (%s) stays on node %s: `cloister vm move %s NODE` moves it\n", v.Name, v.State, n.Name, v.ID)
+		}
+	}
 	switch {
 	case n.Drain == nil:
 		return fmt.Errorf("the drain of node %s was called off", n.Name)

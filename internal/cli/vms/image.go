@@ -37,7 +37,7 @@ func (vc commands) imageAdd() *cobra.Command {
 	ask := client.CreateDiskImage{}
 	c := &cobra.Command{
 		Use: "add NAME FILE|URL", Short: "Make an image of a disk, and print its name", Args: command.Exactly(2, "a name such as debian-12, and a file or a URL"),
-		Long: "Make an image of a disk: qcow2, raw, vmdk, vdi, vhd or vhdx, also packed by gzip, xz, bzip2, zstd or zip.\n\n" +
+		Long: "Make an image of a disk: qcow2, raw, vmdk, vdi, vhd or vhdx, also packed by gzip, xz, bzip2, zstd, zip or tar, as in an OVA.\n\n" +
 			"What was sent of a file before is not sent again. A URL is fetched by the server, which goes on when this command is interrupted.",
 		RunE: func(c *cobra.Command, args []string) error {
 			cn, err := vc.Target.Connect()
@@ -153,7 +153,7 @@ func (vc commands) upload(ctx context.Context, cn *reach.Conn, path string) (str
 		return "", err
 	}
 	if !info.Mode().IsRegular() || info.Size() == 0 {
-		return "", &command.UsageError{Err: fmt.Errorf("%s: want a file that is not empty", path)}
+		return "", &command.UsageError{Err: fmt.Errorf("%s: want a regular file that is not empty", path)}
 	}
 	show := command.NewProgress(vc.Err)
 	defer show.End()

@@ -35,6 +35,9 @@ func (vc commands) open(ctx context.Context, name, user string) (*reach.Guest, e
 	if err != nil {
 		return nil, cn.Check(err)
 	}
+	if v.State == "paused" || v.State == "suspended" {
+		return nil, &command.StateError{Err: fmt.Errorf("virtual machine %s is %s (%s): `cloister vm resume %s` first", v.Name, v.State, reach.Printable(v.Reason), v.Name)}
+	}
 	g, err := cn.Guest(ctx, v.ID, user)
 	if err != nil {
 		return nil, err

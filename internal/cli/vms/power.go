@@ -42,7 +42,7 @@ func (vc commands) stop() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return awaitOff(c.Context(), cn, v)
+				return await(c.Context(), cn, &v, func() bool { return v.State == "stopped" || v.State == "crashed" })
 			})
 		},
 	}
@@ -57,8 +57,11 @@ func (vc commands) restart() *cobra.Command {
 		Use: "restart NAME...", Short: "Turn virtual machines off as stop does, and start them again", ValidArgsFunction: vc.Complete(0, vmNames), Args: command.Some("virtual machines"),
 		RunE: func(c *cobra.Command, names []string) error {
 			return vc.Each(c.Context(), names, func(cn *reach.Conn, name string) error {
-				_, err := cn.API.DoVM(c.Context(), name, "restart", graceOf(grace, force))
-				return err
+				v, err := cn.API.DoVM(c.Context(), name, "restart", graceOf(grace, force))
+				if err != nil {
+					return err
+				}
+				return awaitRestart(c.Context(), cn, &v)
 			})
 		},
 	}
@@ -82,18 +85,36 @@ func graceOf(grace time.Duration, force bool) client.VMAction {
 // lookEvery is how often a machine is looked at that is being turned off.
 const lookEvery = 300 * time.Millisecond
 
-// awaitOff waits until a machine is off.
-func awaitOff(ctx context.Context, cn *reach.Conn, v client.VM) error {
+// restartPatience is how long a machine may be off in the middle of a restart.
+const restartPatience = 30 * time.Second
+
+// awaitRestart waits until a machine that is being turned off runs again.
+func awaitRestart(ctx context.Context, cn *reach.Conn, v *client.VM) error {
+	on := time.Now()
+	err := await(ctx, cn, v, func() bool {
+		if v.State == "stopping" {
+			on = time.Now()
+		}
+		return v.State == "running" || time.Since(on) > restartPatience
+	})
+	if err == nil && v.State != "running" {
+		err = fmt.Errorf("virtual machine %s is %s: %s", v.Name, v.State, reach.Printable(v.Reason))
+	}
+	return err
+}
+
+// await looks at a machine that is being turned off until done says so.
+func await(ctx context.Context, cn *reach.Conn, v *client.VM, done func() bool) error {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
-	for v.State != "stopped" && v.State != "crashed" {
+	for !done() {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("virtual machine %s is still being turned off: %w", v.Name, ctx.Err())
 		case <-tick.C:
 		}
 		var err error
-		if v, err = cn.API.VM(ctx, v.ID); err != nil {
+		if *v, err = cn.API.VM(ctx, v.ID); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package vms
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func (vc commands) connect() *cobra.Command {
 }
 
 func (vc commands) ssh() *cobra.Command {
-	user, identity, options := "user", "", []string{}
+	user, identity, options := "", "", []string{}
 	c := &cobra.Command{
 		Use: "ssh NAME [-- COMMAND...]", Short: "Log in to a virtual machine by SSH", ValidArgsFunction: vc.Complete(1, vmNames),
 		Long: "Log in to a virtual machine by the program ssh, through the server: the machine needs no address that is reached from here.",
@@ -55,6 +56,10 @@ func (vc commands) ssh() *cobra.Command {
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
+			args, err := command.LateFlags(c, args)
+			if err != nil {
+				return err
+			}
 			cn, err := vc.Target.Connect()
 			if err != nil {
 				return err
@@ -68,7 +73,7 @@ func (vc commands) ssh() *cobra.Command {
 				return err
 			}
 			// The host's key is known by the machine's id, which no other machine ever has.
-			line := []string{"-o", fmt.Sprintf("ProxyCommand='%s' vm connect %s %%p", self, v.ID), "-o", "HostKeyAlias=" + v.ID, "-o", "StrictHostKeyChecking=accept-new", "-l", user}
+			line := []string{"-o", fmt.Sprintf("ProxyCommand='%s' vm connect %s %%p", self, v.ID), "-o", "HostKeyAlias=" + v.ID, "-o", "StrictHostKeyChecking=accept-new", "-l", cmp.Or(user, v.User, "user")}
 			for _, o := range options {
 				line = append(line, "-o", o)
 			}
@@ -88,7 +93,7 @@ func (vc commands) ssh() *cobra.Command {
 			return err
 		},
 	}
-	c.Flags().StringVarP(&user, "user", "u", user, "`user` of the machine")
+	c.Flags().StringVarP(&user, "user", "u", user, "`user` of the machine; default: the one who was made at its first start")
 	c.Flags().StringVarP(&identity, "identity", "i", "", "`file` with the private key; default: those that ssh tries")
 	c.Flags().StringArrayVar(&options, "ssh-option", nil, "`option` of ssh, as in ForwardAgent=yes; can be repeated")
 	c.Flags().SetInterspersed(false)

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +33,7 @@ func (vc commands) create() *cobra.Command {
 			if ask.Metadata, err = command.ParsePairs("metadata", metadata); err != nil {
 				return err
 			}
-			if ask.SSHKeys, ask.UserData, err = first.read(); err != nil {
+			if ask.SSHKeys, ask.UserData, err = first.read(vc.Err); err != nil {
 				return err
 			}
 			v, err := cn.API.CreateVM(c.Context(), ask)
@@ -66,34 +64,6 @@ func (vc commands) create() *cobra.Command {
 	f.StringVar(&first.userData, "user-data", "", "`file` for cloud-init, which goes before what the other flags say")
 	f.StringArrayVar(&metadata, "metadata", nil, "`KEY=VALUE` that says where it may go, as for sandboxes; can be repeated")
 	return c
-}
-
-// firstBoot is files whose contents the system inside gets at its first start.
-type firstBoot struct {
-	keys     []string
-	userData string
-}
-
-func (f *firstBoot) read() (keys []string, userData string, err error) {
-	for _, path := range f.keys {
-		raw, err := os.ReadFile(path) //nolint:gosec // the user's own
-		if err != nil {
-			return nil, "", &command.UsageError{Err: err}
-		}
-		for line := range strings.Lines(string(raw)) {
-			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-				keys = append(keys, line)
-			}
-		}
-	}
-	if f.userData != "" {
-		raw, err := os.ReadFile(f.userData)
-		if err != nil {
-			return nil, "", &command.UsageError{Err: err}
-		}
-		userData = string(raw)
-	}
-	return keys, userData, nil
 }
 
 func (vc commands) list() *cobra.Command {
@@ -143,6 +113,7 @@ func (vc commands) show() *cobra.Command {
 					command.Row(w, "since", v.Since.Local().Format(time.DateTime)+" ("+command.Ago(*v.Since)+")")
 				}
 				command.Row(w, "image", command.OrDash(v.Image))
+				command.Row(w, "user", command.OrDash(v.User))
 				command.Row(w, "processors", strconv.Itoa(v.CPUs)+map[string]string{"tcg": " (emulated, which is slow: its node has no KVM)"}[v.Accel])
 				command.Row(w, "memory", command.Size(v.MemoryBytes))
 				command.Row(w, "disk", command.Size(v.DiskBytes))

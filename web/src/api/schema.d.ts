@@ -3563,6 +3563,8 @@ export interface components {
              * @enum {string}
              */
             accel?: "kvm" | "tcg";
+            /** @description Who was made inside at the first start. */
+            user?: string;
             /** @description What its disk began as. */
             image: string;
             cpus: number;

@@ -1,0 +1,111 @@
+package vms
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/textfile"
+)
+
+// firstBoot is files whose contents the system inside gets at its first start.
+type firstBoot struct {
+	keys     []string
+	userData string
+}
+
+func (f *firstBoot) read(warnings io.Writer) (keys []string, userData string, err error) {
+	for _, path := range f.keys {
+		more, err := readKeys(path)
+		if err != nil {
+			return nil, "", &command.UsageError{Err: fmt.Errorf("--ssh-key %s: %w", path, err)}
+		}
+		keys = append(keys, more...)
+	}
+	if f.userData == "" {
+		return keys, "", nil
+	}
+	if userData, err = readUserData(f.userData); err != nil {
+		return nil, "", &command.UsageError{Err: fmt.Errorf("--user-data %s: %w", f.userData, err)}
+	}
+	if !strings.HasPrefix(strings.TrimSpace(userData), "#") && !strings.Contains(strings.ToLower(userData), "mime-version:") {
+		_, _ = fmt.Fprintf(warnings, "warning: cloud-init will ignore %s: want a first line such as #cloud-config or #!/bin/sh\n", f.userData)
+	}
+	return keys, userData, nil
+}
+
+// readKeys returns the public keys in a file, as lines of authorized_keys.
+func readKeys(path string) ([]string, error) {
+	raw, err := os.ReadFile(path) //nolint:gosec // the user's own
+	if err == nil {
+		raw, err = textfile.Decode(raw)
+	}
+	if err != nil {
+		return nil, err
+	}
+	text := string(raw)
+	if strings.Contains(text, "PRIVATE KEY-----") || strings.HasPrefix(text, "PuTTY-User-Key-File") {
+		return nil, errors.New("it is a private key: want the public one, as in NAME.pub")
+	}
+	if strings.HasPrefix(text, "---- BEGIN SSH2 PUBLIC KEY") {
+		if text, err = fromSSH2(text); err != nil {
+			return nil, err
+		}
+	}
+	var keys []string
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			keys = append(keys, line)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("it has no key")
+	}
+	return keys, nil
+}
+
+// fromSSH2 converts a public key as PuTTY saves it (RFC 4716).
+func fromSSH2(text string) (string, error) {
+	var body strings.Builder
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
+		if !strings.ContainsAny(line, ":-") { // neither a header nor a marker
+			body.WriteString(strings.TrimSpace(line))
+		}
+	}
+	raw, err := base64.StdEncoding.DecodeString(body.String())
+	if err != nil {
+		return "", err
+	}
+	key, err := ssh.ParsePublicKey(raw)
+	if err != nil {
+		return "", err
+	}
+	return string(ssh.MarshalAuthorizedKey(key)), nil
+}
+
+// mostUnpacked is far more user data than a server takes, in bytes.
+const mostUnpacked = 16 << 20
+
+// readUserData returns a file as the text that the API carries. cloud-init would unpack gzip itself.
+func readUserData(path string) (string, error) {
+	raw, err := os.ReadFile(path) //nolint:gosec // the user's own
+	if packed, notPacked := gzip.NewReader(bytes.NewReader(raw)); notPacked == nil {
+		raw, err = io.ReadAll(io.LimitReader(packed, mostUnpacked))
+	}
+	if err == nil {
+		raw, err = textfile.Decode(raw)
+	}
+	if err == nil && !utf8.Valid(raw) {
+		err = errors.New("want text in UTF-8")
+	}
+	return string(raw), err
+}
