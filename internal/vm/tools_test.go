@@ -1,0 +1,35 @@
+package vm_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// TestWithoutQEMU has a node say which package it lacks.
+func TestWithoutQEMU(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	ms := newHost(t).open(t)
+	m := sandbox.VM{ID: sandbox.NewVMID(), Image: putImage(t, ms), Format: sandbox.DiskRaw, CPUs: 1, MemoryBytes: 64 << 20, DiskBytes: 16 << 20}
+	if _, err := ms.Put(t.Context(), m, nil); !errors.Is(err, sandbox.ErrUnsupported) || !strings.Contains(err.Error(), "package qemu-system-x86") {
+		t.Errorf("%v; want a refusal that names the package", err)
+	}
+}
+
+// TestNoPrivileges asks the kernel what a machine's QEMU may do.
+func TestNoPrivileges(t *testing.T) {
+	h := newHost(t)
+	ms := h.open(t)
+	m := putGuest(t, ms, "one")
+	do(t, ms, m.ID, sandbox.VMStart, 0)
+	says, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", h.pid(m.ID)))
+	for _, want := range []string{"Uid:\t65534\t65534\t65534", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"} {
+		if !strings.Contains(string(says), want) {
+			t.Errorf("%s, %v; want %q", says, err, want)
+		}
+	}
+}
