@@ -16,8 +16,20 @@ const maxLinks = 40
 
 // Context is a directory that COPY takes files from. Nothing outside of it is ever read, whatever its links say.
 type Context struct {
-	root   *os.Root
+	root   directory
 	ignore *ignored
+	// stop is asked between files, and ends the selecting by an error.
+	stop func() error
+}
+
+// directory is an os.Root, or the names in one that is elsewhere.
+type directory interface {
+	Name() string
+	FS() fs.FS
+	Lstat(name string) (fs.FileInfo, error)
+	Readlink(name string) (string, error)
+	Open(name string) (*os.File, error)
+	Close() error
 }
 
 // OpenContext opens a directory, without what its .dockerignore leaves out. A file beside the Dockerfile, of its name and
@@ -31,7 +43,7 @@ func OpenContext(dir, dockerfile string) (*Context, error) {
 	if dockerfile != "" {
 		names = slices.Insert(names, 0, dockerfile+".dockerignore")
 	}
-	c := &Context{root: root}
+	c := &Context{root: root, stop: func() error { return nil }}
 	if c.ignore, err = readIgnore(names...); err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
@@ -40,6 +52,14 @@ func OpenContext(dir, dockerfile string) (*Context, error) {
 
 // Close gives the directory back.
 func (c *Context) Close() error { return c.root.Close() }
+
+// leaves reports whether .dockerignore leaves a path out.
+func (c *Context) leaves(name string) (bool, error) {
+	if err := c.stop(); err != nil {
+		return false, err
+	}
+	return c.ignore.leaves(name)
+}
 
 // resolve returns the path without links that a path leads to, as it does in the copy of the context that Docker works on: its
 // root is where absolute links begin and ".." ends, and a link that .dockerignore leaves out is not there.

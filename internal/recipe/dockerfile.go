@@ -2,6 +2,7 @@ package recipe
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,6 +21,9 @@ import (
 
 // MaxDockerfile bounds the text of a Dockerfile, in bytes.
 const MaxDockerfile = 1 << 20
+
+// DefaultReady is the ready command where nobody names one: it gives the start command time, as E2B's command line does.
+const DefaultReady = "sleep 20"
 
 // Dockerfile is what a Dockerfile asks for, as a recipe.
 type Dockerfile struct {
@@ -64,6 +68,8 @@ type Options struct {
 	Args map[string]string
 	// FromTemplate says that a template is used in place of the image that FROM names, which may be missing then.
 	FromTemplate bool
+	// MaxBytes bounds what the text may grow to as variables are replaced, for who reads that of others; 0 is no bound.
+	MaxBytes int
 }
 
 // ParseDockerfile reads a Dockerfile. As with E2B's own reader, its steps begin as root in /, and what it makes runs as
@@ -92,7 +98,7 @@ func ParseDockerfile(text []byte, opt Options) (*Dockerfile, error) {
 		if err != nil {
 			return nil, located(err)
 		}
-		if err := d.instruction(in, node.StartLine); err != nil {
+		if err := cmp.Or(d.instruction(in, node.StartLine), d.room.check(node.StartLine)); err != nil {
 			return nil, err
 		}
 	}
@@ -132,9 +138,10 @@ func lineError(line int, format string, args ...any) error {
 
 // reader collects what the instructions read so far mean.
 type reader struct {
-	opt Options
-	out Dockerfile
-	lex *shell.Lex
+	opt  Options
+	out  Dockerfile
+	lex  *shell.Lex
+	room allowance
 	// escape is the escape character that the Dockerfile chose.
 	escape rune
 	from   bool
@@ -151,7 +158,7 @@ type reader struct {
 
 func newReader(opt Options, escape rune) *reader {
 	return &reader{
-		opt: opt, lex: shell.NewLex(escape), escape: escape, outer: platform(),
+		opt: opt, lex: shell.NewLex(escape), escape: escape, outer: platform(), room: allowance{limit: float64(opt.MaxBytes)},
 		build: map[string]string{}, env: map[string]string{}, deferred: map[string]bool{}, used: map[string]bool{},
 	}
 }
@@ -174,7 +181,14 @@ func (d *reader) warn(line int, format string, args ...any) {
 }
 
 func (d *reader) step(line int, kind string, args ...string) {
-	d.out.Steps = append(d.out.Steps, Planned{Step: Step{Type: kind, Args: args}, Line: line})
+	d.plan(Planned{Step: Step{Type: kind, Args: args}, Line: line})
+}
+
+func (d *reader) plan(p Planned) {
+	for _, arg := range p.Args {
+		d.room.used += float64(len(arg))
+	}
+	d.out.Steps = append(d.out.Steps, p)
 }
 
 // finish adds what follows the last instruction.
@@ -238,7 +252,7 @@ func (d *reader) stage(s *instructions.Stage, line int) error {
 	if s.Platform != "" {
 		d.warn(line, "--platform does not count: the image is taken for the machine's own architecture")
 	}
-	image, err := expand(d.lex, s.BaseName, d.outer, line)
+	image, err := d.expand(d.lex, s.BaseName, d.outer, line)
 	if err != nil {
 		return err
 	}
@@ -252,6 +266,7 @@ func (d *reader) stage(s *instructions.Stage, line int) error {
 
 // variables is what a word after FROM is expanded with: ENV goes before ARG.
 func (d *reader) variables() map[string]string {
+	d.room.used += float64(variableCost * (len(d.build) + len(d.env)))
 	all := maps.Clone(d.build)
 	maps.Copy(all, d.env)
 	for name := range d.deferred {
@@ -261,10 +276,10 @@ func (d *reader) variables() map[string]string {
 }
 
 // expand replaces variables in what is needed before there is a sandbox. A name that nothing set is a mistake then.
-func expand(lex *shell.Lex, word string, vars map[string]string, line int) (string, error) {
-	out, unset, err := lex.ProcessWord(word, getter(vars))
+func (d *reader) expand(lex *shell.Lex, word string, vars map[string]string, line int) (string, error) {
+	out, unset, err := d.room.process(lex, word, vars, line)
 	if err != nil {
-		return "", lineError(line, "%.200q: %v", word, err)
+		return "", err
 	}
 	for _, name := range slices.Sorted(maps.Keys(unset)) {
 		if !hasOther(word, name) {
@@ -284,9 +299,9 @@ func hasOther(word, name string) bool {
 // for Expand, from which all else is kept by backslashes. Deferred says that there is such a reference.
 func (d *reader) word(word string, line int) (out string, deferred bool, err error) {
 	vars := d.variables()
-	out, unset, err := d.lex.ProcessWord(word, getter(vars))
+	out, unset, err := d.room.process(d.lex, word, vars, line)
 	if err != nil {
-		return "", false, lineError(line, "%.200q: %v", word, err)
+		return "", false, err
 	}
 	// A zero byte, which no Dockerfile has, tells a reference from a plain dollar sign.
 	for name := range unset {
@@ -295,8 +310,8 @@ func (d *reader) word(word string, line int) (out string, deferred bool, err err
 		}
 	}
 	if deferred {
-		if out, _, err = d.lex.ProcessWord(word, getter(vars)); err != nil {
-			return "", false, lineError(line, "%.200q: %v", word, err)
+		if out, _, err = d.room.process(d.lex, word, vars, line); err != nil {
+			return "", false, err
 		}
 	}
 	return strings.NewReplacer("\x00", "${", "\x01", "}", `\`, `\\`, "$", `\$`).Replace(out), deferred, nil
@@ -304,11 +319,6 @@ func (d *reader) word(word string, line int) (out string, deferred bool, err err
 
 // literal keeps Expand from seeing variables in s.
 func literal(s string) string { return strings.NewReplacer(`\`, `\\`, "$", `\$`).Replace(s) }
-
-type getter map[string]string
-
-func (g getter) Get(name string) (string, bool) { v, ok := g[name]; return v, ok }
-func (g getter) Keys() []string                 { return slices.Collect(maps.Keys(g)) }
 
 func (d *reader) arg(c *instructions.ArgCommand, line int) error {
 	vars, into := d.variables(), d.build
@@ -322,7 +332,7 @@ func (d *reader) arg(c *instructions.ArgCommand, line int) error {
 		case set:
 		case a.Value != nil:
 			var err error
-			if value, err = expand(d.lex, *a.Value, vars, line); err != nil {
+			if value, err = d.expand(d.lex, *a.Value, vars, line); err != nil {
 				return err
 			}
 			set = true
@@ -344,7 +354,7 @@ func (d *reader) setEnv(c *instructions.EnvCommand, line int) error {
 	var args []string
 	set, deferred := map[string]string{}, map[string]bool{}
 	for _, kv := range c.Env { // each sees the variables as they were before the line
-		name, err := expand(d.lex, kv.Key, d.variables(), line)
+		name, err := d.expand(d.lex, kv.Key, d.variables(), line)
 		if err != nil {
 			return err
 		}
@@ -372,11 +382,8 @@ func (d *reader) setEnv(c *instructions.EnvCommand, line int) error {
 
 // plain is a word with what is set here, and nothing for what is not.
 func (d *reader) plain(word string, line int) (string, error) {
-	out, _, err := d.lex.ProcessWord(word, getter(d.variables()))
-	if err != nil {
-		return "", lineError(line, "%.200q: %v", word, err)
-	}
-	return out, nil
+	out, _, err := d.room.process(d.lex, word, d.variables(), line)
+	return out, err
 }
 
 func (d *reader) workDir(c *instructions.WorkdirCommand, line int) error {

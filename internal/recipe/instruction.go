@@ -237,7 +237,7 @@ func (d *reader) files(c copied) error {
 	for _, src := range sources {
 		src.Mode = symbolic
 		step := Step{Type: Copy, Args: []string{literal(src.Path + src.Name), dest, owner, octal}}
-		d.out.Steps = append(d.out.Steps, Planned{Step: step, Line: c.line, Source: src})
+		d.plan(Planned{Step: step, Line: c.line, Source: src})
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (d *reader) files(c copied) error {
 func (d *reader) sources(c copied) ([]*Source, error) {
 	var out []*Source
 	for _, word := range c.SourcePaths {
-		p, err := expand(d.lex, word, d.variables(), c.line)
+		p, err := d.expand(d.lex, word, d.variables(), c.line)
 		if err != nil {
 			return nil, err
 		}
@@ -262,7 +262,7 @@ func (d *reader) sources(c copied) ([]*Source, error) {
 			raw := shell.NewLex(d.escape)
 			raw.RawQuotes, raw.RawEscapes = true, true
 			var err error
-			if text, err = expand(raw, text, d.variables(), c.line); err != nil {
+			if text, err = d.expand(raw, text, d.variables(), c.line); err != nil {
 				return nil, err
 			}
 		}
@@ -277,7 +277,7 @@ func isDir(dest string) bool {
 
 // permissions reads --chmod: octal digits are for the step, and changes such as u+x for the files themselves.
 func (d *reader) permissions(word string, line int) (octal, symbolic string, err error) {
-	text, err := expand(d.lex, word, d.variables(), line)
+	text, err := d.expand(d.lex, word, d.variables(), line)
 	if err != nil || text == "" {
 		return "", "", err
 	}

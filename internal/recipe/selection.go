@@ -76,6 +76,9 @@ func (c *Context) Select(src *Source) (*Selection, error) {
 }
 
 func (c *Context) find(src *Source) (*Selection, error) {
+	if err := c.stop(); err != nil {
+		return nil, err
+	}
 	s := &Selection{context: c}
 	if src.Name != "" {
 		s.From, s.Bytes = src.Name, int64(len(src.Content))

@@ -16,6 +16,17 @@ func ImageSources(image string) []string {
 	return out
 }
 
+// Sources returns what FROM means, in the same words; nothing where a template stands in its place.
+func (d *Dockerfile) Sources() []string {
+	switch {
+	case d.Image == "":
+		return nil
+	case strings.Contains(d.Image, ":/"):
+		return []string{d.Image} // no image's name, but a source in our own words, such as oci:/srv/layout
+	}
+	return ImageSources(d.Image)
+}
+
 // debianSuite returns the suite that an official Debian image holds.
 func debianSuite(image string) (string, bool) {
 	name := strings.TrimPrefix(strings.TrimPrefix(image, "docker.io/"), "library/")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"path"
 	"slices"
@@ -128,7 +129,7 @@ func (w *walk) matches(pattern string) ([]match, error) {
 	slices.Sort(names)
 	var out []match
 	for _, name := range names {
-		if left, err := w.context.ignore.leaves(name); err != nil || left && !w.context.ignore.spares(name) {
+		if left, err := w.context.leaves(name); err != nil || left && !w.context.ignore.spares(name) {
 			if err != nil {
 				return nil, err
 			}
@@ -156,7 +157,7 @@ func (w *walk) matches(pattern string) ([]match, error) {
 // BuildKit looks only at what is below a directory; exceptions are about the latter.
 func (w *walk) leavesSource(f found, name string) (bool, error) {
 	if !f.info.IsDir() {
-		if left, err := w.context.ignore.leaves(f.at); err != nil || left {
+		if left, err := w.context.leaves(f.at); err != nil || left {
 			return left, err
 		}
 	} else if len(w.exclude.exceptions) > 0 {
@@ -212,7 +213,7 @@ func (w *walk) tree(top, name string) error {
 // leaves reports whether a path is left out, and whether so is all below it. .dockerignore speaks of the path in the context,
 // --exclude of that below the source.
 func (w *walk) leaves(at, below string) (left, all bool, err error) {
-	if left, err = w.context.ignore.leaves(at); err != nil || left {
+	if left, err = w.context.leaves(at); err != nil || left {
 		return left, left && !w.context.ignore.spares(at), err
 	}
 	left, err = w.exclude.leaves(below)
@@ -264,31 +265,32 @@ func (w *walk) entry(at, name string, info fs.FileInfo) (err error) {
 
 // refuseArchive keeps ADD from meaning less than it says: Docker unpacks archives.
 func (w *walk) refuseArchive(at string) error {
-	f, err := w.context.root.Open(at)
-	if err != nil {
-		return err
+	archive, err := w.isArchive(at)
+	if archive {
+		return sandbox.Invalidf("ADD %q: archives are not unpacked; COPY it and RUN tar -xf", at)
 	}
-	head := make([]byte, 512)
-	n, err := f.ReadAt(head, 0)
-	if closeErr := f.Close(); closeErr != nil || n == 0 {
-		return errors.Join(err, closeErr)
-	}
-	if isArchive(at, head[:n]) {
-		return sandbox.Invalidf("ADD %s: archives are not unpacked; COPY it and RUN tar -xf", fmt.Sprintf("%q", at))
-	}
-	return nil
+	return err
 }
 
-// isArchive tells tar archives by their header, compressed ones by their magic number and name.
-func isArchive(name string, head []byte) bool {
+// isArchive tells tar archives by their header, compressed ones by their magic number and name, those that are elsewhere by their name.
+func (w *walk) isArchive(at string) (bool, error) {
+	base := path.Base(at)
+	named := strings.Contains(base, ".tar.") || slices.Contains([]string{".tgz", ".tbz", ".tbz2", ".txz", ".tzst"}, path.Ext(base))
+	f, err := w.context.root.Open(at)
+	if errors.Is(err, errElsewhere) {
+		return named || path.Ext(base) == ".tar", nil
+	}
+	if err != nil {
+		return false, err
+	}
+	head, err := io.ReadAll(io.LimitReader(f, 512))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return false, err
+	}
 	if len(head) >= 262 && string(head[257:262]) == "ustar" {
-		return true
+		return true, nil
 	}
-	for _, magic := range []string{"\x1f\x8b", "BZh", "\xfd7zXZ\x00", "\x28\xb5\x2f\xfd"} {
-		if strings.HasPrefix(string(head), magic) {
-			base := path.Base(name)
-			return strings.Contains(base, ".tar.") || slices.Contains([]string{".tgz", ".tbz", ".tbz2", ".txz", ".tzst"}, path.Ext(base))
-		}
-	}
-	return false
+	return named && slices.ContainsFunc([]string{"\x1f\x8b", "BZh", "\xfd7zXZ\x00", "\x28\xb5\x2f\xfd"}, func(magic string) bool {
+		return strings.HasPrefix(string(head), magic)
+	}), nil
 }
