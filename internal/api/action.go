@@ -53,7 +53,7 @@ func actionOf(pattern string, need access.Rights) access.Action {
 		a.Verb = access.See
 	case last == "tags", method == http.MethodPut, method == http.MethodPatch:
 		a.Verb = "change"
-	case last == "builds", last == "fork":
+	case last == "builds", last == "plan", last == "fork":
 		a.Verb = "create"
 	case a.Resource == "vms" && last == "snapshots":
 		a.Verb = "change" // what is kept of a disk is the machine's own

@@ -11,7 +11,7 @@ import (
 
 // onlyReads are the operations that change nothing, whatever their method says.
 func onlyReads(pattern string) bool {
-	return pattern == "POST /v1/schedule/explain" || pattern == "POST /v1/workshops/roster"
+	return pattern == "POST /v1/schedule/explain" || pattern == "POST /v1/workshops/roster" || pattern == "POST /v1/templates/plan"
 }
 
 // record keeps the request in the audit record, if it was to change something or was refused.

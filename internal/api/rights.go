@@ -50,9 +50,9 @@ func projectRights() map[access.Rights][]string {
 		access.SeeState: {"GET /v1/status"},
 		access.UseProject: {
 			"POST /v1/sandboxes", "DELETE /v1/sandboxes/{id}", "POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume",
-			"GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/entries", "GET /v1/sandboxes/{id}/files", "PUT /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}/files",
+			"GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/ports", "GET /v1/sandboxes/{id}/entries", "GET /v1/sandboxes/{id}/files", "PUT /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}/files",
 			"POST /v1/sandboxes/{id}/snapshots", "POST /v1/sandboxes/{id}/fork", "POST /v1/sandboxes/{id}/rollback", "DELETE /v1/snapshots/{id}",
-			"POST /v1/templates", "DELETE /v1/templates/{id}", "PATCH /v1/templates/{id}", "PUT /v1/templates/{id}/tags", "DELETE /v1/templates/{id}/tags/{tag}",
+			"POST /v1/templates", "POST /v1/templates/plan", "DELETE /v1/templates/{id}", "PATCH /v1/templates/{id}", "PUT /v1/templates/{id}/tags", "DELETE /v1/templates/{id}/tags/{tag}",
 			"POST /v1/volumes", "PATCH /v1/volumes/{id}", "DELETE /v1/volumes/{id}", "POST /v1/volumes/{id}/recover", "POST /v1/networks", "PATCH /v1/networks/{name}", "DELETE /v1/networks/{name}", "POST /v1/networks/{name}/exposure", "POST /volumes", "GET /volumes/{id}", "DELETE /volumes/{id}",
 			"POST /v1/vms", "PATCH /v1/vms/{id}", "DELETE /v1/vms/{id}", "POST /v1/vms/{id}/actions/{action}", "GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "POST /v1/vms/{id}/tickets", "GET /v1/vms/{id}/credentials", "POST /v1/vms/{id}/credentials", "DELETE /v1/vms/{id}/credentials/{name}", "POST /v1/vms/{id}/duplicate", "POST /v1/vms/{id}/snapshots", "DELETE /v1/vms/{id}/snapshots/{name}", "POST /v1/vms/{id}/snapshots/{name}/rollback", "GET /v1/vms/{id}/ports/{port}",
 			"POST /v1/images", "DELETE /v1/images/{id}",

@@ -251,6 +251,13 @@ func TestBuildInterrupted(t *testing.T) {
 	}
 }
 
+func TestBuildCancelled(t *testing.T) {
+	b, w := newBuilder(t)
+	if r := w.do("template", "cancel", "b1"); r.code != 0 || <-b.canceled != "b1" {
+		t.Errorf("%+v", r)
+	}
+}
+
 func TestBuildMistakes(t *testing.T) {
 	_, w := newBuilder(t)
 	bad := project(t, "FROM a\nCOPY --from=b x y\n")

@@ -59,6 +59,11 @@ func (c *Client) Entries(ctx context.Context, id, path string) (Directory, error
 	return get[Directory](ctx, c, insidePath(id, "entries", path))
 }
 
+// Ports returns the TCP ports on which something listens in a sandbox.
+func (c *Client) Ports(ctx context.Context, id string) ([]uint16, error) {
+	return get[[]uint16](ctx, c, "/v1/sandboxes/"+url.PathEscape(id)+"/ports")
+}
+
 // ReadFile opens a file of a sandbox; the caller closes it.
 func (c *Client) ReadFile(ctx context.Context, id, path string) (io.ReadCloser, error) {
 	return c.exchangeFile(ctx, http.MethodGet, insidePath(id, "files", path), nil)

@@ -54,11 +54,26 @@ type Guest struct {
 // counts as being used. Errors: ErrNotFound, ErrConflict while it does not run, ErrUnavailable.
 func (d *Doors) Open(ctx context.Context, id sandbox.ID, user string) (*Guest, error) {
 	if d.dial == nil {
-		return nil, sandbox.Unsupportedf("this server does not reach into sandboxes: ask the cluster's")
+		return nil, noWay()
 	}
 	if _, err := d.control.Wake(ctx, id); err != nil {
 		return nil, err
 	}
+	g, err := d.reach(ctx, id, user)
+	if err != nil {
+		return nil, err
+	}
+	hangUp, used := g.done, d.routing.Uses.Use(id)
+	g.done = func() { hangUp(); used() }
+	return g, nil
+}
+
+func noWay() error {
+	return sandbox.Unsupportedf("this server does not reach into sandboxes: ask the cluster's")
+}
+
+// reach leads into a sandbox as it is.
+func (d *Doors) reach(ctx context.Context, id sandbox.ID, user string) (*Guest, error) {
 	box, err := d.control.Get(ctx, id)
 	if err != nil {
 		return nil, err
@@ -69,8 +84,7 @@ func (d *Doors) Open(ctx context.Context, id sandbox.ID, user string) (*Guest, e
 		},
 	}
 	g := &Guest{id: id, http: &http.Client{Transport: introduced{next: way, token: d.routing.AgentToken(box), user: user}}}
-	used := d.routing.Uses.Use(id)
-	g.done = func() { way.CloseIdleConnections(); used() }
+	g.done = way.CloseIdleConnections
 	g.process = processconnect.NewProcessClient(g.http, agent, connect.WithReadMaxBytes(maxMessage))
 	g.files = filesystemconnect.NewFilesystemClient(g.http, agent, connect.WithReadMaxBytes(maxMessage))
 	return g, nil

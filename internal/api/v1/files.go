@@ -15,11 +15,24 @@ import (
 func (s *server) insideRoutes() []exchange.Route {
 	return []exchange.Route{
 		{Method: "GET", Path: "/v1/sandboxes/{id}/terminal", Handle: s.terminal},
+		{Method: "GET", Path: "/v1/sandboxes/{id}/ports", Handle: s.listPorts},
 		{Method: "GET", Path: "/v1/sandboxes/{id}/entries", Handle: s.within(listEntries)},
 		{Method: "GET", Path: "/v1/sandboxes/{id}/files", Handle: s.within(readFile)},
 		{Method: "PUT", Path: "/v1/sandboxes/{id}/files", Handle: s.within(writeFile)},
 		{Method: "DELETE", Path: "/v1/sandboxes/{id}/files", Handle: s.within(removeFile)},
 	}
+}
+
+func (s *server) listPorts(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	ports, err := s.Inside.Ports(r.Context(), id)
+	if err != nil {
+		return err
+	}
+	return exchange.JSON(w, http.StatusOK, ports)
 }
 
 // visit is a request about a path in a sandbox.

@@ -63,6 +63,7 @@ func Routes(c *controlplane.Server, record Audit) []exchange.Route {
 		{Method: "DELETE", Path: "/v1/snapshots/{id}", Handle: s.deleteSnapshot},
 		{Method: "GET", Path: "/v1/templates", Handle: s.listTemplates},
 		{Method: "POST", Path: "/v1/templates", Handle: s.buildTemplate},
+		{Method: "POST", Path: "/v1/templates/plan", Handle: s.planTemplate},
 		{Method: "GET", Path: "/v1/templates/{id}", Handle: s.getTemplate},
 		{Method: "DELETE", Path: "/v1/templates/{id}", Handle: s.deleteTemplate},
 		{Method: "PATCH", Path: "/v1/templates/{id}", Handle: s.updateTemplate},

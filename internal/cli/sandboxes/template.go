@@ -19,7 +19,7 @@ import (
 func (tc templateCommands) templateCommand() *cobra.Command {
 	return command.Group(&cobra.Command{
 		Use: "template", Aliases: []string{"tpl"}, Short: "Make and list what sandboxes start from",
-	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateFollow(), tc.templatePull(),
+	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
 		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateEngine(), tc.templatePublic("publish", true),
 		tc.templatePublic("unpublish", false), tc.templateRemove())
 }

@@ -84,9 +84,6 @@ func (tc templateCommands) templateBuild() *cobra.Command {
 	return c
 }
 
-// defaultReady gives a start command time, as E2B's command line does.
-const defaultReady = "sleep 20"
-
 // buildFrom reads what is to be built, sends the files, and starts the build.
 func (tc templateCommands) buildFrom(c *cobra.Command, f *buildFlags, at string) (err error) {
 	ctx := c.Context()
@@ -104,18 +101,13 @@ func (tc templateCommands) buildFrom(c *cobra.Command, f *buildFlags, at string)
 	for _, w := range src.file.Warnings {
 		_, _ = fmt.Fprintf(tc.Err, "warning: %s: %s\n", src.name, w)
 	}
-	if image := src.file.Image; strings.Contains(image, ":/") {
-		f.req.Sources = []string{image} // no image's name, but a source in our own words, such as oci:/srv/layout
-	} else if image != "" {
-		f.req.Sources = recipe.ImageSources(image)
-	}
-	f.req.RunEnv = src.file.RunEnv
+	f.req.Sources, f.req.RunEnv = src.file.Sources(), src.file.RunEnv
 	f.req.StartCommand, f.req.ReadyCommand = src.file.StartCommand, f.ready
 	if c.Flags().Changed("start-cmd") {
 		f.req.StartCommand = f.start
 	}
 	if f.req.StartCommand != "" && f.ready == "" {
-		f.req.ReadyCommand = defaultReady
+		f.req.ReadyCommand = recipe.DefaultReady
 		_, _ = fmt.Fprintf(tc.Err, "warning: no --ready-cmd: the template is taken as ready 20 s after the start command began\n")
 	}
 	cn, err := tc.Target.Connect()
@@ -282,6 +274,20 @@ func (tc templateCommands) templateFollow() *cobra.Command {
 				return err
 			}
 			return tc.printBuild(cmp.Or(last.TemplateID, "of build "+args[0]), last)
+		},
+	}
+}
+
+func (tc templateCommands) templateCancel() *cobra.Command {
+	return &cobra.Command{
+		Use: "cancel BUILD", Short: "Stop a build that is under way", Args: command.Exactly(1, "one build id"),
+		ValidArgsFunction: tc.Complete(1, buildIDs),
+		RunE: func(c *cobra.Command, args []string) error {
+			cn, err := tc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			return cn.Check(cn.API.CancelBuild(c.Context(), args[0]))
 		},
 	}
 }

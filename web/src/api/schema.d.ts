@@ -596,6 +596,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/templates/plan": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** What a Dockerfile means: the steps of a build, and the archives to upload for it. Nothing is built. */
+        post: operations["planTemplate"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/templates/{id}": {
         parameters: {
             query?: never;
@@ -1830,6 +1847,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/sandboxes/{id}/ports": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The TCP ports on which something listens in a running sandbox. Asking neither wakes it nor keeps it awake. */
+        get: operations["listPorts"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sandboxes/{id}/files": {
         parameters: {
             query?: never;
@@ -2795,6 +2829,42 @@ export interface components {
             run_env?: {
                 [key: string]: string;
             };
+        };
+        /** @description A Dockerfile, and the names of the files beside it. */
+        PlanTemplate: {
+            /** @description At most 128 KiB. */
+            dockerfile: string;
+            /** @description The paths of the files of the build context, as src/main.py. */
+            files?: string[];
+            /** @description The text of its .dockerignore. */
+            dockerignore?: string;
+            /** @description The values of ARG, by name. */
+            build_args?: {
+                [key: string]: string;
+            };
+            /** @description A template in place of the image that FROM names. */
+            from_template?: string;
+        };
+        /** @description `template` is the body of POST /v1/templates, but for its name and the files_hash of each COPY. */
+        TemplatePlan: {
+            template: components["schemas"]["CreateTemplate"];
+            archives: components["schemas"]["PlannedArchive"][];
+            warnings?: string[];
+        };
+        /** @description A gzipped tar archive to upload by PUT /v1/files/{hash}. */
+        PlannedArchive: {
+            /** @description The index of the COPY that takes it. */
+            step: number;
+            members: components["schemas"]["ArchiveMember"][];
+        };
+        /** @description A file of an archive or, where its name ends with a slash, a directory. */
+        ArchiveMember: {
+            name: string;
+            mode: number;
+            /** @description The file of the build context. */
+            path?: string;
+            /** @description What a file without a path holds. */
+            content?: string;
         };
         /** @description A build with a part of its log. */
         Build: {
@@ -6834,6 +6904,60 @@ export interface operations {
                 headers: {
                     /** @description Seconds. */
                     "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+        };
+    };
+    planTemplate: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project that the request is for: by default the key's own, and default for root on the server. Administrators of the cluster alone name another one; all reads from every project. With the cookie of a session, the query project does the same. */
+                "X-Cloister-Project"?: components["parameters"]["Project"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PlanTemplate"];
+            };
+        };
+        responses: {
+            /** @description The answer. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TemplatePlan"];
+                };
+            };
+            /** @description What was wrong. */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            403: {
+                headers: {
                     [name: string]: unknown;
                 };
                 content: {
@@ -12611,6 +12735,86 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Directory"];
+                };
+            };
+            /** @description What was wrong. */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+        };
+    };
+    listPorts: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project that the request is for: by default the key's own, and default for root on the server. Administrators of the cluster alone name another one; all reads from every project. With the cookie of a session, the query project does the same. */
+                "X-Cloister-Project"?: components["parameters"]["Project"];
+            };
+            path: {
+                /** @description A sandbox's id. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The ports, in order. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": number[];
                 };
             };
             /** @description What was wrong. */
