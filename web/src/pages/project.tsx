@@ -30,7 +30,7 @@ export function ProjectPage() {
     >
       <Load from={found}>
         {one => (
-          <div className="panels">
+          <div className="panels halves">
             <Holds project={one} />
             {one.use && <Quota project={one} use={one.use} />}
             {may.ruleCluster && <People of={one.name} />}

@@ -1,8 +1,10 @@
 import { Button, Menu } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { Link, useNavigate, useParams } from '@tanstack/react-router'
+import { lazy, Suspense } from 'react'
 import { api, type Of, want, within } from '../api/client'
 import { useMay } from '../api/me'
+import { everyProject, project } from '../api/project'
 import { templates } from '../api/queries'
 import { act } from '../parts/act'
 import { Age } from '../parts/age'
@@ -10,7 +12,7 @@ import { ask } from '../parts/ask'
 import { Copied } from '../parts/copy'
 import { cores, known, shell, size, span } from '../parts/format'
 import { Load } from '../parts/load'
-import { Empty } from '../parts/message'
+import { Bars, Empty } from '../parts/message'
 import { Facts, Page, Panel } from '../parts/page'
 import { State } from '../parts/state'
 import { Table } from '../parts/table'
@@ -18,6 +20,8 @@ import { usePageSearch } from '../routes'
 import { t } from '../text'
 import { BuildLog } from './template/log'
 import { latest, nameOf, tagsOf } from './template/parts'
+
+const NewTemplate = lazy(() => import('./template/new'))
 
 type Template = Of<'Template'>
 
@@ -35,7 +39,15 @@ export function TemplatePage() {
       actions={one && may.use && <Actions template={one} />}
     >
       <Load from={found}>
-        {() => (one ? <Details template={one} /> : <Empty title={t.parts.notFound} hint={t.parts.notFoundHint} />)}
+        {() =>
+          one ? (
+            <Details template={one} />
+          ) : found.isFetching ? (
+            <Bars />
+          ) : (
+            <Empty title={t.parts.notFound} hint={t.parts.notFoundHint} />
+          )
+        }
       </Load>
     </Page>
   )
@@ -44,6 +56,8 @@ export function TemplatePage() {
 function Actions({ template: one }: { template: Template }) {
   const navigate = useNavigate()
   const name = nameOf(one)
+  const building = usePageSearch().new
+  const build = (what?: string) => void navigate({ to: '.', search: (old: object) => ({ ...old, new: what }) } as never)
   const at = { params: { path: { id: one.id } }, ...within(one) }
   const open = () =>
     act({
@@ -70,6 +84,16 @@ function Actions({ template: one }: { template: Template }) {
           {t.templates.start}
         </Button>
       )}
+      {one.kind === 'template' && project() !== everyProject && (
+        <Button variant="default" onClick={() => build('build')}>
+          {t.templates.again}
+        </Button>
+      )}
+      {building && (
+        <Suspense>
+          <NewTemplate again={one} close={() => build()} />
+        </Suspense>
+      )}
       <Menu position="bottom-end" shadow="md" width={200}>
         <Menu.Target>
           <Button variant="default">{t.parts.more}</Button>
@@ -91,7 +115,8 @@ function Details({ template: one }: { template: Template }) {
   const shown = chosen ?? (last && last.state !== 'ready' ? last.id : undefined)
   return (
     <>
-      <div className="panels">
+      <div className="panels halves">
+        {shown && <BuildLog key={shown} id={shown} project={one.project} />}
         <Panel
           title={t.templates.details}
           side={
@@ -132,7 +157,6 @@ function Details({ template: one }: { template: Template }) {
             />
           </Panel>
         )}
-        {shown && <BuildLog key={shown} id={shown} project={one.project} />}
       </div>
       <Table
         name={t.templates.builds}

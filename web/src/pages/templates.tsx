@@ -1,13 +1,12 @@
 import { Button } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { useNavigate } from '@tanstack/react-router'
-import { api, type Of, want } from '../api/client'
+import { lazy, Suspense } from 'react'
+import type { Of } from '../api/client'
 import { useMay } from '../api/me'
 import { templates } from '../api/queries'
 import { Age } from '../parts/age'
-import { Form } from '../parts/form'
-import { quote, shell, size } from '../parts/format'
-import { numberWord, parseNumber, parseSize, sizeWord } from '../parts/input'
+import { size } from '../parts/format'
 import { Listing } from '../parts/listing'
 import { Empty } from '../parts/message'
 import { State } from '../parts/state'
@@ -16,6 +15,8 @@ import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../routes'
 import { t } from '../text'
 import { latest, nameOf, tagsOf } from './template/parts'
+
+const NewTemplate = lazy(() => import('./template/new'))
 
 type Template = Of<'Template'>
 
@@ -66,40 +67,9 @@ export function Templates() {
       empty={<Empty title={t.templates.none} hint={t.templates.noneHint} command="cloister template build . --name app" />}
     >
       {search.new && (
-        <Form
-          title={t.templates.create}
-          verb={t.templates.create}
-          fields={[
-            { name: 'name', label: t.templates.name, required: true },
-            { name: 'from', label: t.templates.from, hint: t.templates.fromHint, required: true },
-            { name: 'cpu', label: t.templates.cpu, hint: t.templates.ownSize },
-            { name: 'memory', label: t.templates.memory, hint: t.templates.ownSize },
-          ]}
-          command={values =>
-            shell`cloister template create ${values.name || 'NAME'} --from ${values.from || 'IMAGE'}` +
-            (values.cpu ? ` --cpu ${quote(numberWord(values.cpu))}` : '') +
-            (values.memory ? ` --memory ${quote(sizeWord(values.memory))}` : '')
-          }
-          run={values => {
-            const resources = {
-              milli_cpu: (parseNumber(values.cpu ?? '') ?? 0) * 1000,
-              memory_bytes: parseSize(values.memory ?? '') ?? 0,
-              disk_bytes: 0,
-            }
-            return want(
-              api.POST('/v1/templates', {
-                body: { name: values.name?.trim() ?? '', sources: [values.from?.trim() ?? ''], resources },
-              }),
-            )
-          }}
-          done={(_, values) => t.templates.begun(values.name ?? '')}
-          kinds={['templates']}
-          after={made => {
-            void navigate({ to: `/templates/${made.template_id}`, search: { build: made.build_id } } as never)
-            return 'stay'
-          }}
-          close={() => open(undefined)}
-        />
+        <Suspense>
+          <NewTemplate close={() => open(undefined)} />
+        </Suspense>
       )}
     </Listing>
   )

@@ -84,8 +84,8 @@ export function WorkshopHost() {
 }
 
 const columns: Column<Participant>[] = [
-  { name: t.workshops.number, width: '70px', cell: who => who.id, order: who => Number(who.id) },
   { name: t.workshops.participant, cell: nameOf, order: nameOf },
+  { name: t.workshops.number, width: '70px', number: true, cell: who => who.id, order: who => Number(who.id) },
   { name: t.workshops.mail, width: '24%', phone: 'hide', cell: who => (who.name ? who.mail : ''), order: who => who.mail ?? '' },
   {
     name: t.workshops.state,

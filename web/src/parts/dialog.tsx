@@ -18,11 +18,13 @@ type Props = {
   disabled?: boolean
   /** Asks before what was written is thrown away. */
   careful?: boolean
+  /** How far the work is that the button began. */
+  progress?: ReactNode
   children?: ReactNode
 }
 
 /** A dialog that asks for something, or whether to go on. */
-export function Dialog({ title, verb, danger, command, close, submit, wide, disabled, careful, children }: Props) {
+export function Dialog({ title, verb, danger, command, close, submit, wide, disabled, careful, progress, children }: Props) {
   const [busy, setBusy] = useState(false)
   const [touched, setTouched] = useState(false)
   const [leaving, setLeaving] = useState(false)
@@ -64,29 +66,32 @@ export function Dialog({ title, verb, danger, command, close, submit, wide, disa
             <Command text={here(command)} />
           </div>
         )}
-        {error && (
-          <p className="error" role="alert">
-            {error}
-          </p>
-        )}
-        {leaving && (
-          <p className="error" role="alert">
-            {t.parts.unsaved}
-          </p>
-        )}
-        <div className="buttons">
-          <Button variant="default" onClick={close}>
-            {leaving ? t.parts.throwAway : t.parts.cancel}
-          </Button>
-          <Button
-            type="submit"
-            loading={busy}
-            color={danger ? 'red' : undefined}
-            disabled={disabled}
-            data-autofocus={children ? undefined : true}
-          >
-            {verb}
-          </Button>
+        <div className="form foot">
+          {progress}
+          {error && (
+            <p className="error" role="alert">
+              {error}
+            </p>
+          )}
+          {leaving && (
+            <p className="error" role="alert">
+              {t.parts.unsaved}
+            </p>
+          )}
+          <div className="buttons">
+            <Button variant="default" onClick={close}>
+              {leaving ? t.parts.throwAway : t.parts.cancel}
+            </Button>
+            <Button
+              type="submit"
+              loading={busy}
+              color={danger ? 'red' : undefined}
+              disabled={disabled}
+              data-autofocus={children ? undefined : true}
+            >
+              {verb}
+            </Button>
+          </div>
         </div>
       </form>
     </Modal>

@@ -1,5 +1,6 @@
-import { Checkbox, NativeSelect, Textarea, TextInput } from '@mantine/core'
-import { type ReactNode, useRef, useState } from 'react'
+import { Button, Checkbox, NativeSelect, Textarea, TextInput } from '@mantine/core'
+import { type ReactNode, useEffect, useRef, useState } from 'react'
+import { t } from '../text'
 import { act } from './act'
 import { Dialog } from './dialog'
 
@@ -9,7 +10,7 @@ export type Field = {
   name: string
   label: string
   hint?: string
-  kind?: 'text' | 'password' | 'choice' | 'check' | 'lines' | 'file' | 'moment'
+  kind?: 'text' | 'password' | 'choice' | 'check' | 'lines' | 'code' | 'file' | 'directory' | 'moment'
   /** Of a choice, by value. */
   choices?: [string, string][]
   value?: string
@@ -17,6 +18,8 @@ export type Field = {
   file?: { name: string; read: (file: File) => Promise<string> }
   /** Of a file: takes the one that was chosen, whose name is the value. What it returns goes into other fields. */
   take?: (file: File) => Values
+  /** Of a directory: takes its files, and returns the values of this field and of others. */
+  takeAll?: (files: File[]) => Promise<Values>
   required?: boolean
   /** Whether it makes sense with what else was chosen. */
   when?: (values: Values) => boolean
@@ -24,6 +27,9 @@ export type Field = {
   /** Stands beside the next one, or the one before. */
   half?: boolean
 }
+
+/** For what takes long: it tells how far it is, from 0 to 1, and is given up when the dialog is closed. */
+export type Work = { signal: AbortSignal; tell: (text: string, part: number) => void }
 
 type Props<T> = {
   title: string
@@ -34,7 +40,7 @@ type Props<T> = {
   danger?: boolean
   fields: Field[]
   command?: (values: Values) => string
-  run: (values: Values) => Promise<T>
+  run: (values: Values, work: Work) => Promise<T>
   done: string | ((answer: T, values: Values) => string)
   kinds?: string[]
   /** Answers "stay" where it shows something else in place of the dialog. */
@@ -49,14 +55,37 @@ export function Form<T>({ title, text, picture, verb, danger, fields, command, r
   )
   const set = (name: string, value: string, more?: Values) => setValues(old => ({ ...old, ...more, [name]: value }))
   const said = command?.(values)
+  const [progress, setProgress] = useState<{ text: string; part: number }>()
+  const stop = useRef<AbortController>(null)
+  useEffect(() => () => stop.current?.abort(), [])
   const submit = async () => {
-    const answer = await run(values)
+    stop.current = new AbortController()
+    const work: Work = { signal: stop.current.signal, tell: (text, part) => setProgress({ text, part }) }
+    const answer = await run(values, work).finally(() => setProgress(undefined))
     void act({ done: typeof done === 'string' ? done : done(answer, values), command: said, kinds, run: async () => answer })
     return after?.(answer)
   }
   const shown = fields.filter(one => !one.when || one.when(values))
+  const code = fields.some(one => one.kind === 'code')
   return (
-    <Dialog title={title} verb={verb} danger={danger} command={said} close={close} submit={submit}>
+    <Dialog
+      wide={code}
+      careful={code}
+      progress={
+        progress && (
+          <label className="small">
+            {progress.text}
+            <progress max={1} value={progress.part} />
+          </label>
+        )
+      }
+      title={title}
+      verb={verb}
+      danger={danger}
+      command={said}
+      close={close}
+      submit={submit}
+    >
       {text && <p className="soft">{text}</p>}
       {picture}
       {rowsOf(shown).map(row => {
@@ -122,6 +151,47 @@ function rowsOf(fields: Field[]): Field[][] {
 
 type InputProps = { field: Field; first: boolean; value: string; set: (value: string, more?: Values) => void }
 
+function Directory({ field, value, set }: Omit<InputProps, 'first'>) {
+  const picker = useRef<HTMLInputElement>(null)
+  const [error, setError] = useState('')
+  const take = async (input: HTMLInputElement) => {
+    const files = [...(input.files ?? [])]
+    input.value = '' // the same directory again, once its files have changed
+    setError('')
+    try {
+      const values = await field.takeAll?.(files)
+      set(values?.[field.name] ?? '', values)
+    } catch (err) {
+      setError((err as Error).message)
+    }
+  }
+  return (
+    <div className="choose">
+      <span>{field.label}</span>
+      <input
+        ref={picker}
+        type="file"
+        hidden
+        aria-label={field.label}
+        {...{ webkitdirectory: '' }}
+        onChange={event => void take(event.currentTarget)}
+      />
+      <div className="chosen">
+        <Button variant="default" onClick={() => picker.current?.click()}>
+          {t.parts.chooseDirectory}
+        </Button>
+        {value ? <code className="cut">{value}/</code> : <span className="soft">{t.parts.noDirectory}</span>}
+      </div>
+      <span className="soft">{field.hint}</span>
+      {error && (
+        <p className="error" role="alert">
+          {error}
+        </p>
+      )}
+    </div>
+  )
+}
+
 function Input({ field, first, value, set }: InputProps) {
   const shared = {
     label: field.label,
@@ -151,10 +221,20 @@ function Input({ field, first, value, set }: InputProps) {
           onChange={event => set(event.currentTarget.checked ? 'yes' : '')}
         />
       )
+    case 'directory':
+      return <Directory field={field} value={value} set={set} />
+    case 'code':
     case 'lines':
       return (
         <div>
-          <Textarea {...shared} rows={3} spellCheck={false} value={value} onChange={event => set(event.currentTarget.value)} />
+          <Textarea
+            {...shared}
+            {...(field.kind === 'code' ? { rows: 8, wrap: 'off', className: 'code' } : { rows: 3 })}
+            resize="vertical"
+            spellCheck={false}
+            value={value}
+            onChange={event => set(event.currentTarget.value)}
+          />
           {field.file && <FromFile name={field.file.name} read={field.file.read} set={set} />}
         </div>
       )

@@ -136,6 +136,7 @@ export function Table<T>({ name, rows: given, columns, id, to, actions, together
                   <td
                     key={one.name}
                     data-number={one.number || undefined}
+                    data-name={(one.number && one.name) || undefined}
                     data-phone={at === 0 ? 'first' : (one.phone ?? 'below')}
                   >
                     {together && at === 0 && <Pick id={id(row)} picked={picked} />}

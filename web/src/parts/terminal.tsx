@@ -1,11 +1,13 @@
 import { useComputedColorScheme } from '@mantine/core'
-import { IconMaximize } from '@tabler/icons-react'
+import { IconAccessible, IconMaximize } from '@tabler/icons-react'
 import { FitAddon } from '@xterm/addon-fit'
 import { type ITheme, Terminal as XTerm } from '@xterm/xterm'
 import '@xterm/xterm/css/xterm.css'
+import { useLocalStorage } from '@mantine/hooks'
 import { useEffect, useRef, useState } from 'react'
 import { t } from '../text'
 import { copyText } from './copy'
+import { KeyMenu, leave } from './keymenu'
 import { type Address, connect, type Phase } from './line'
 import { State } from './state'
 import '../styles/terminal.css'
@@ -42,6 +44,14 @@ const themes: Record<'light' | 'dark', ITheme> = {
   },
 }
 
+const combinations = [
+  ...[...'CDZWTN'].map(key => ({ name: `Ctrl ${key}`, sends: String.fromCharCode(key.charCodeAt(0) - 64) })),
+  { name: 'Tab', sends: '\t' },
+  { name: 'Escape', sends: '\x1b' },
+]
+
+XTerm.strings.promptLabel = t.terminal.input
+
 /** A terminal over a WebSocket. After a lost connection it comes back to the same one. */
 export function Terminal({ name, address, serial, keep, mirror }: Props) {
   const place = useRef<HTMLDivElement>(null)
@@ -51,13 +61,15 @@ export function Terminal({ name, address, serial, keep, mirror }: Props) {
   const [exit, setExit] = useState<number>()
   const [round, setRound] = useState(0)
   const scheme = useComputedColorScheme('light')
-  const first = useRef(scheme)
+  const [reader, setReader] = useLocalStorage({ key: 'cloister-screen-reader', defaultValue: false })
+  const look = useRef({ scheme, reader })
+  look.current = { scheme, reader }
   const where = useRef(address)
   where.current = address
 
   useEffect(() => {
-    if (term.current) term.current.options.theme = themes[scheme]
-  }, [scheme])
+    if (term.current) term.current.options = { theme: themes[scheme], screenReaderMode: reader }
+  }, [scheme, reader])
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: another round is another terminal
   useEffect(() => {
@@ -66,11 +78,11 @@ export function Terminal({ name, address, serial, keep, mirror }: Props) {
       fontFamily: '"Geist Mono Variable", monospace',
       fontSize: 13,
       lineHeight: 1.15,
-      theme: themes[first.current],
+      theme: themes[look.current.scheme],
       scrollback: 10_000,
       minimumContrastRatio: 4.5,
-      cursorBlink: true,
-      screenReaderMode: false,
+      cursorBlink: false, // its animation has the browser draw frames all the time, and the echo of a key wait for the next one
+      screenReaderMode: look.current.reader,
     })
     const fit = new FitAddon()
     made.loadAddon(fit)
@@ -102,7 +114,7 @@ export function Terminal({ name, address, serial, keep, mirror }: Props) {
   }, [round, serial, keep, mirror])
 
   return (
-    <div className="terminal" ref={box}>
+    <div className="terminal" data-mirror={mirror || undefined} ref={box} onKeyDownCapture={leave}>
       <div className="tools">
         {phase === 'opening' && <State is="changing">{t.terminal.opening}</State>}
         {phase === 'open' && <State is="running">{t.terminal.open}</State>}
@@ -116,6 +128,24 @@ export function Terminal({ name, address, serial, keep, mirror }: Props) {
           </State>
         )}
         <span className="soft small">{t.terminal.keys}</span>
+        <KeyMenu
+          of={combinations}
+          disabled={phase !== 'open'}
+          send={keys => {
+            term.current?.input(keys.sends)
+            term.current?.focus()
+          }}
+        />
+        <button
+          type="button"
+          className="icon"
+          aria-label={t.terminal.reader}
+          title={t.terminal.reader}
+          aria-pressed={reader}
+          onClick={() => setReader(!reader)}
+        >
+          <IconAccessible size={15} />
+        </button>
         <button
           type="button"
           className="icon"
@@ -131,12 +161,12 @@ export function Terminal({ name, address, serial, keep, mirror }: Props) {
   )
 }
 
-/** Writes in letters so small that all of somebody else's terminal is there. */
+/** Writes in letters so small that all of somebody else's terminal is there, but not smaller than can be read. */
 function shrink(term: XTerm, fit: FitAddon) {
   const room = fit.proposeDimensions()
   const now = term.options.fontSize ?? 13
   if (!room) return
-  const next = Math.max(6, Math.min(15, Math.floor(now * Math.min(room.cols / term.cols, room.rows / term.rows))))
+  const next = Math.max(10, Math.min(15, Math.floor(now * Math.min(room.cols / term.cols, room.rows / term.rows))))
   if (next !== now) term.options.fontSize = next
 }
 

@@ -100,7 +100,7 @@ export function Use({ of: use, most = {} }: { of: Of<'Use'>; most: Quota | undef
         {rows.map(([name, has, limit, show]) => (
           <li key={name}>
             <span>{name}</span>
-            <span className="soft">{limit ? t.parts.of(show(has), show(limit)) : show(has)}</span>
+            <span className="soft">{limit ? t.parts.of(show(has), show(limit)) : t.parts.unlimited(show(has))}</span>
             {!!limit && <Meter name={name} used={has} of={limit} />}
           </li>
         ))}

@@ -120,7 +120,7 @@ export default function Files({ id }: { id: string; sandbox: Of<'Sandbox'> }) {
       <div className="below where">
         <Where path={path} />
         <input ref={picker} type="file" multiple hidden onChange={event => void send([...(event.currentTarget.files ?? [])])} />
-        <span className="soft small">{t.files.hint}</span>
+        <span className="soft small drop">{t.files.hint}</span>
         <Menu position="bottom-end" shadow="md">
           <Menu.Target>
             <Button variant="default">{t.files.new}</Button>

@@ -1,16 +1,13 @@
-import { Button, NumberInput } from '@mantine/core'
-import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
-import { useState } from 'react'
 import type { Of } from '../../api/client'
 import { useMay } from '../../api/me'
 import { useNodeNames } from '../../api/names'
-import { status } from '../../api/queries'
 import { Age } from '../../parts/age'
 import { Command, Copied } from '../../parts/copy'
 import { cores, known, shell, size } from '../../parts/format'
 import { Facts, Labels, Panel } from '../../parts/page'
 import { t } from '../../text'
+import { Ports } from './ports'
 
 type Sandbox = Of<'Sandbox'>
 
@@ -94,30 +91,5 @@ function TemplateLink({ of: one }: { of: Sandbox }) {
     <Link className="link" to={`/templates/${one.template_id}`}>
       {one.template || t.sandboxes.unnamed}
     </Link>
-  )
-}
-
-/** Opens what listens in a sandbox in another tab, at an address of its own. */
-function Ports({ sandbox }: { sandbox: Sandbox }) {
-  const [port, setPort] = useState<number | string>(8000)
-  const base = useQuery(status).data?.proxy_url ?? ''
-  return (
-    <Panel title={t.sandboxes.ports}>
-      <form
-        className="form"
-        onSubmit={event => {
-          event.preventDefault()
-          open(`${base}/sandbox/${sandbox.id}/${port}/`, '_blank', 'noopener,noreferrer')
-        }}
-      >
-        <p className="soft">{t.sandboxes.portsHint}</p>
-        <div className="line">
-          <NumberInput aria-label={t.sandboxes.port} min={1} max={65535} hideControls value={port} onChange={setPort} />
-          <Button type="submit" variant="default">
-            {t.sandboxes.open}
-          </Button>
-        </div>
-      </form>
-    </Panel>
   )
 }

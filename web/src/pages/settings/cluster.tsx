@@ -6,6 +6,7 @@ import { queries, status } from '../../api/queries'
 import { act } from '../../parts/act'
 import { Age } from '../../parts/age'
 import { Command, Copied } from '../../parts/copy'
+import { shell } from '../../parts/format'
 import { Load } from '../../parts/load'
 import { Facts, Panel } from '../../parts/page'
 import { State } from '../../parts/state'
@@ -17,7 +18,7 @@ export function Cluster() {
   return (
     <Load from={found}>
       {now => (
-        <div className="panels">
+        <div className="panels halves">
           <Panel title={t.settings.server}>
             <Facts
               of={[
@@ -49,6 +50,7 @@ function Scheduler() {
   const choose = async (strategy: Strategy) => {
     const done = await act({
       done: t.settings.strategyChanged,
+      command: shell`echo ${JSON.stringify({ ...policy, strategy })} | cloister schedule set -`,
       kinds: ['scheduler'],
       run: () => want(api.PUT('/v1/scheduler', { body: { ...policy, strategy } })),
     })
@@ -86,9 +88,9 @@ function Tokens() {
   return (
     <Panel title={t.settings.tokens}>
       {valid.length === 0 && <p className="soft">{t.settings.noTokens}</p>}
-      <ul className="form">
+      <ul>
         {valid.map(one => (
-          <li key={one.id} className="copied">
+          <li key={one.id} className="top">
             <State is="running">{one.id}</State>
             <span className="soft">
               <Age at={one.expires_at} />

@@ -67,6 +67,7 @@ export function Factor({ has }: { has: boolean }) {
           danger
           fields={[{ name: 'code', label: t.settings.code, autoComplete: 'one-time-code', required: true }]}
           run={values => want(api.POST('/v1/second-factor/remove', { body: { code: values.code?.trim() ?? '' } }))}
+          command={() => 'cloister session second-factor --off'}
           done={t.settings.factorGone}
           after={again}
           close={() => setRemoving(false)}

@@ -31,7 +31,7 @@ export function You() {
   const signedIn = caller.by === 'password' || caller.by === 'provider'
   return (
     <>
-      <div className="panels">
+      <div className="panels halves">
         <Panel
           title={t.settings.you}
           side={

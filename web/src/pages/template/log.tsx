@@ -1,8 +1,10 @@
 import { Button } from '@mantine/core'
 import { useEffect, useState } from 'react'
-import { api, type Of, want, within } from '../../api/client'
+import { api, type Of, passes, pause, want, within } from '../../api/client'
+import { useMay } from '../../api/me'
 import { queries } from '../../api/queries'
 import { act } from '../../parts/act'
+import { shell } from '../../parts/format'
 import { Lines } from '../../parts/lines'
 import { Bars } from '../../parts/message'
 import { Meter, Panel } from '../../parts/page'
@@ -16,17 +18,27 @@ type Build = Of<'Build'>
 
 /** The log of a build, line by line as it comes. */
 export function BuildLog({ id, project }: { id: string; project?: string }) {
+  const may = useMay()
   const [build, setBuild] = useState<Build>()
   const [lines, setLines] = useState<Of<'LogEntry'>[]>([])
   const [error, setError] = useState('')
   useEffect(() => {
     const stop = new AbortController()
+    const ask = async (query: { offset: number; wait: number }) => {
+      for (let failures = 0; ; failures++) {
+        try {
+          return await want(
+            api.GET('/v1/builds/{id}', { params: { path: { id }, query }, signal: stop.signal, ...within({ project }) }),
+          )
+        } catch (err) {
+          if (!passes(err)) throw err
+          await new Promise(done => setTimeout(done, pause(failures)))
+        }
+      }
+    }
     const follow = async () => {
-      for (let offset = 0; !stop.signal.aborted; ) {
-        const query = { offset, wait: offset === 0 ? 0 : wait }
-        const next = await want(
-          api.GET('/v1/builds/{id}', { params: { path: { id }, query }, signal: stop.signal, ...within({ project }) }),
-        )
+      for (let offset = 0, first = true; !stop.signal.aborted; first = false) {
+        const next = await ask({ offset, wait: first ? 0 : wait })
         offset += next.entries.length
         setBuild(next)
         setLines(old => (next.entries.length ? [...old, ...next.entries] : old))
@@ -41,15 +53,17 @@ export function BuildLog({ id, project }: { id: string; project?: string }) {
   const cancel = () =>
     act({
       done: t.templates.cancelled,
+      command: shell`cloister template cancel ${id}`,
       kinds: ['templates'],
       run: () => want(api.DELETE('/v1/builds/{id}', { params: { path: { id } }, ...within({ project }) })),
     })
   return (
     <Panel
-      title={t.templates.logOf(id)}
+      title={t.templates.logOf(id.slice(0, 8))}
       wide
       side={
-        going && (
+        going &&
+        may.use && (
           <Button size="compact-xs" variant="default" onClick={() => void cancel()}>
             {t.templates.cancel}
           </Button>
@@ -57,8 +71,8 @@ export function BuildLog({ id, project }: { id: string; project?: string }) {
       }
     >
       <div className="form">
-        {build && <State is={build.state}>{build.error || build.step}</State>}
-        {going && <Meter name={t.templates.log} used={build.progress} of={1} />}
+        {build && <State is={build.state}>{build.error || (going && build.step ? t.templates.at(build.step) : undefined)}</State>}
+        {going && <Meter good name={t.templates.log} used={build.progress} of={1} />}
         {error && <p className="soft">{error}</p>}
         {!build && !error && <Bars count={3} />}
         {lines.length > 0 && <Lines of={lines} />}

@@ -1,10 +1,11 @@
-import { Button, Menu, NativeSelect } from '@mantine/core'
+import { Button, NativeSelect } from '@mantine/core'
 import RFB from '@novnc/novnc'
 import { IconMaximize } from '@tabler/icons-react'
 import { useEffect, useRef, useState } from 'react'
 import { address } from '../../api/client'
 import { copyText } from '../../parts/copy'
 import { Form } from '../../parts/form'
+import { KeyMenu, leave } from '../../parts/keymenu'
 import { live } from '../../parts/line'
 import { Empty } from '../../parts/message'
 import { State } from '../../parts/state'
@@ -76,10 +77,15 @@ function Connected({ vm: one }: { vm: VM }) {
     keyboard.current?.press(keys.keys)
     screen.current?.focus()
   }
+  const paste = () => {
+    if (document.fullscreenElement) void document.exitFullscreen() // which would hide the dialog
+    setTyping(true)
+  }
   return (
-    <div className="screen" ref={box}>
+    <div className="screen" ref={box} onKeyDownCapture={leave}>
       <div className="tools">
         <State is={phase === 'open' ? 'running' : phase === 'lost' ? 'lost' : 'changing'}>{t.vms[phase]}</State>
+        <span className="soft small">{t.vms.leave}</span>
         <NativeSelect
           size="xs"
           className="keyboard"
@@ -89,21 +95,8 @@ function Connected({ vm: one }: { vm: VM }) {
           onChange={event => choose(event.currentTarget.value)}
           data={Object.entries(t.vms.keyboards).map(([value, label]) => ({ value, label }))}
         />
-        <Menu position="bottom-end" withinPortal={false}>
-          <Menu.Target>
-            <Button size="compact-xs" variant="default" disabled={phase !== 'open'}>
-              {t.vms.keys}
-            </Button>
-          </Menu.Target>
-          <Menu.Dropdown>
-            {combinations.map(keys => (
-              <Menu.Item key={keys.name} onClick={() => send(keys)}>
-                {keys.name}
-              </Menu.Item>
-            ))}
-          </Menu.Dropdown>
-        </Menu>
-        <Button size="compact-xs" variant="default" disabled={phase !== 'open'} onClick={() => setTyping(true)}>
+        <KeyMenu of={combinations} send={send} disabled={phase !== 'open'} />
+        <Button size="compact-xs" variant="default" disabled={phase !== 'open'} onClick={paste}>
           {t.vms.paste}
         </Button>
         <button

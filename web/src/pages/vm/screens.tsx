@@ -1,6 +1,7 @@
 import { Link } from '@tanstack/react-router'
 import { useEffect, useState } from 'react'
 import { address } from '../../api/client'
+import { useNodeNames } from '../../api/names'
 import { State } from '../../parts/state'
 import { t } from '../../text'
 import type { VM } from './deeds'
@@ -11,6 +12,7 @@ const every = 10_000
 
 /** What all screens show. */
 export function Screens({ of: all }: { of: VM[] }) {
+  const node = useNodeNames()
   return (
     <ul className="screens">
       {all.map(one => (
@@ -18,7 +20,9 @@ export function Screens({ of: all }: { of: VM[] }) {
           <Link to={`/vms/${one.id}`} search={{ tab: 'screen' }}>
             <Picture vm={one} />
             <span className="under">
-              <span className="cut">{one.name}</span>
+              <span className="cut">
+                {one.name} <span className="soft">{node(one.node_id ?? '')}</span>
+              </span>
               <State is={one.state} />
             </span>
           </Link>

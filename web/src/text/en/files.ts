@@ -12,7 +12,7 @@ export const files = {
   renameVerb: 'Rename',
   renamed: (name: string) => `It is ${name} now`,
   taken: (name: string) => `There is ${name} already`,
-  hint: 'or drop files here',
+  hint: 'Drop files here',
   empty: 'This directory is empty',
   emptyHint: 'Drop files here, or copy them from a terminal:',
   path: 'Path',

@@ -9,7 +9,7 @@ export const vms = {
   memory: 'Memory',
   disk: 'Disk',
   age: 'Age',
-  accel: 'Processor',
+  accel: 'Processor type',
   kvm: 'the machine’s own (KVM)',
   tcg: 'emulated, which is many times slower: the node has no KVM',
   none: 'No virtual machines yet',
@@ -125,7 +125,7 @@ export const vms = {
   open: 'Connected',
   lost: 'The connection is lost; it comes back by itself',
   full: 'Full screen',
-  keys: 'Keys',
+  leave: 'Shift Esc leaves',
   keyboard: 'Keyboard of the system',
   keyboardHint: 'What the system is set to, where that is another keyboard than yours',
   keyboards: {

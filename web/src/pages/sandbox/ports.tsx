@@ -1,0 +1,64 @@
+import { Button, NumberInput } from '@mantine/core'
+import { IconExternalLink } from '@tabler/icons-react'
+import { useQuery } from '@tanstack/react-query'
+import { useState } from 'react'
+import { api, type Of, want, within } from '../../api/client'
+import { status } from '../../api/queries'
+import { Panel } from '../../parts/page'
+import { t } from '../../text'
+
+/** How many ports get a link: a guest may listen on all. */
+const most = 24
+
+/** Opens what listens in a sandbox in another tab, at an address of its own. */
+export function Ports({ sandbox }: { sandbox: Of<'Sandbox'> }) {
+  const { id } = sandbox
+  const [port, setPort] = useState<number | string>(8000)
+  const base = useQuery(status).data?.proxy_url ?? ''
+  const running = sandbox.state === 'running'
+  const found = useQuery({
+    queryKey: ['ports', id],
+    queryFn: ({ signal }) => want(api.GET('/v1/sandboxes/{id}/ports', { params: { path: { id } }, signal, ...within(sandbox) })),
+    enabled: running,
+    staleTime: 0,
+    refetchInterval: 10_000,
+  })
+  const listening = running ? found.data : undefined
+  const at = (one: number | string) => `${base}/sandbox/${id}/${one}/`
+  return (
+    <Panel title={t.sandboxes.ports}>
+      <form
+        className="form"
+        onSubmit={event => {
+          event.preventDefault()
+          open(at(port), '_blank', 'noopener,noreferrer')
+        }}
+      >
+        <p className="soft">{listening?.length === 0 ? t.sandboxes.noPorts : t.sandboxes.portsHint}</p>
+        {!!listening?.length && (
+          <div className="ports">
+            {listening.slice(0, most).map(one => (
+              <Button
+                key={one}
+                component="a"
+                variant="default"
+                href={at(one)}
+                target="_blank"
+                rel="noreferrer"
+                rightSection={<IconExternalLink size={14} />}
+              >
+                {one}
+              </Button>
+            ))}
+          </div>
+        )}
+        <div className="line">
+          <NumberInput aria-label={t.sandboxes.port} min={1} max={65535} hideControls value={port} onChange={setPort} />
+          <Button type="submit" variant="default">
+            {t.sandboxes.open}
+          </Button>
+        </div>
+      </form>
+    </Panel>
+  )
+}

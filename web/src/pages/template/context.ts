@@ -1,0 +1,50 @@
+import { createTarPacker } from 'modern-tar'
+import type { Of } from '../../api/client'
+import { t } from '../../text'
+
+/** A directory that COPY takes files from: its name, and its files by their paths in it. */
+export type Context = { name: string; files: Map<string, File> }
+
+export function contextOf(chosen: File[]): Context {
+  const [name = ''] = chosen[0]?.webkitRelativePath.split('/') ?? []
+  return { name, files: new Map(chosen.map(one => [one.webkitRelativePath.slice(name.length + 1), one])) }
+}
+
+const firstOf = ({ files }: Context, names: string[]) => names.map(name => files.get(name)).find(Boolean)
+
+/** The files that the command line would read in the same directory. */
+export const dockerfileOf = (of: Context) => firstOf(of, ['dockerfile', 'Dockerfile', 'e2b.Dockerfile'])
+export const ignoreOf = (of: Context) => firstOf(of, [`${dockerfileOf(of)?.name ?? ''}.dockerignore`, '.dockerignore'])
+
+const marks: Record<string, string> = { '255,254': 'utf-16le', '254,255': 'utf-16be' }
+
+/** A text as editors and PowerShell save it. */
+export async function textOf(file: File): Promise<string> {
+  const raw = await file.arrayBuffer().catch(() => Promise.reject(new Error(t.templates.unread(file.name))))
+  try {
+    return new TextDecoder(marks[new Uint8Array(raw.slice(0, 2)).join()], { fatal: true }).decode(raw)
+  } catch {
+    throw new Error(t.templates.noText(file.name))
+  }
+}
+
+/** Of all that is in an archive: the same files make the same bytes, which are neither sent nor built again. */
+const mtime = new Date(Date.UTC(2000, 0, 1))
+
+/** Makes the gzipped tar archive of one COPY. */
+export async function pack(members: Of<'ArchiveMember'>[], { files }: Context, signal: AbortSignal): Promise<Blob> {
+  const { readable, controller } = createTarPacker()
+  const write = async () => {
+    for (const { name, mode, path = '', content = '' } of members) {
+      const body = files.get(path) ?? new Blob([content])
+      const into = controller.add({ name, mode, mtime, size: body.size, type: name.endsWith('/') ? 'directory' : 'file' })
+      await body
+        .stream()
+        .pipeTo(into, { signal, preventAbort: true })
+        .catch(() => Promise.reject(new Error(t.templates.unread(path))))
+    }
+    controller.finalize()
+  }
+  const [packed] = await Promise.all([new Response(readable.pipeThrough(new CompressionStream('gzip'))).blob(), write()])
+  return packed
+}

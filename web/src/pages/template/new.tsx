@@ -1,0 +1,84 @@
+import { useQuery } from '@tanstack/react-query'
+import { useNavigate } from '@tanstack/react-router'
+import { useRef } from 'react'
+import type { Of } from '../../api/client'
+import { templates } from '../../api/queries'
+import { type Field, Form, type Values } from '../../parts/form'
+import { t } from '../../text'
+import { build, command, declares, starts } from './build'
+import { type Context, contextOf, dockerfileOf, textOf } from './context'
+import { nameOf } from './parts'
+
+/** What this tab has built each template from, by its id: the next build begins with that. */
+const drafts = new Map<string, { values: Values; context: Context }>()
+
+const ofFile = (values: Values) => values.from !== 'image'
+
+/** Builds a template, or one that there is anew, and leads to the log. */
+export default function NewTemplate({ again, close }: { again?: Of<'Template'>; close: () => void }) {
+  const navigate = useNavigate()
+  const draft = again && drafts.get(again.id)
+  const given: Values = draft?.values ?? (again ? { name: nameOf(again), dockerfile: '' } : {})
+  const context = useRef(draft?.context ?? contextOf([]))
+  const bases = useQuery(templates).data?.filter(one => one.kind === 'template' && one.tags.default) ?? []
+  const text = t.templates
+  const fields: Field[] = [
+    { name: 'name', label: text.name, required: true, half: true },
+    { name: 'from', label: text.source, kind: 'choice', choices: Object.entries(text.sources), half: true },
+    { name: 'image', label: text.from, hint: text.fromHint, required: true, when: values => !ofFile(values) },
+    {
+      name: 'directory',
+      label: text.directory,
+      hint: text.directoryHint,
+      kind: 'directory',
+      when: ofFile,
+      takeAll: async files => {
+        const chosen = contextOf(files)
+        const found = dockerfileOf(chosen)
+        const read = found && { dockerfile: await textOf(found) }
+        context.current = chosen
+        return { directory: chosen.name, ...read }
+      },
+    },
+    {
+      name: 'dockerfile',
+      label: text.dockerfile,
+      kind: 'code',
+      value: 'FROM debian:trixie\n',
+      required: true,
+      file: { name: text.fromFile, read: textOf },
+      when: ofFile,
+    },
+    {
+      name: 'base',
+      label: text.base,
+      kind: 'choice',
+      choices: [['', text.ownBase], ...bases.map((one): [string, string] => [nameOf(one), nameOf(one)])],
+      when: ofFile,
+    },
+    { name: 'args', label: text.args, hint: text.argsHint, kind: 'lines', when: declares },
+    { name: 'ready', label: text.ready, hint: text.readyHint, when: starts },
+    { name: 'cpu', label: text.cpu, hint: text.ownSize, half: true },
+    { name: 'memory', label: text.memory, hint: text.ownSize, half: true },
+  ]
+  return (
+    <Form
+      title={again ? text.again : text.create}
+      verb={text.buildVerb}
+      fields={fields.map(one => ({ ...one, value: given[one.name] ?? one.value }))}
+      command={command}
+      run={async (values, work) => {
+        const made = await build(values, context.current, work)
+        drafts.set(made.template_id, { values, context: context.current })
+        return made
+      }}
+      done={(_, values) => text.begun(values.name ?? '')}
+      kinds={['templates']}
+      after={made => {
+        void navigate({ to: `/templates/${made.template_id}`, search: { build: made.build_id } } as never)
+        return 'stay'
+      }}
+      close={close}
+    />
+  )
+}
