@@ -2,6 +2,7 @@
 package console_test
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"os"
@@ -17,7 +18,9 @@ import (
 )
 
 const (
+	// browser is what figures are measured with; shell is the same without its windows, which cost more than the pages in them.
 	browser  = "/usr/bin/chromium"
+	shell    = "/usr/bin/chromium-headless-shell"
 	patience = 8 * time.Minute
 	// controlAddr is where the pages' tests have the server restarted, in the server's own machine.
 	controlAddr = "127.0.0.1:3900"
@@ -25,11 +28,16 @@ const (
 	providerPort = "3901"
 )
 
-// TestConsole runs every file of pages/ against a cluster of two nodes, with a browser on the server's machine. With CONSOLE_KEEP=FILE the cluster stays
-// until there is no such file, and the test says how to reach it: for work on the pages. CONSOLE_ONLY=TEXT runs what has the text in its name.
+// TestConsole runs every file of pages/ against a cluster of two nodes. With CONSOLE_KEEP=FILE the cluster stays
+// until there is no such file, and the test says how to reach it: for work on the pages. CONSOLE_ONLY=TEXT runs what has the text in its name, CONSOLE_CHROMIUM=FILE another browser.
 func TestConsole(t *testing.T) {
 	here := filepath.Join(harness.Root(), "test", "console")
-	if _, err := os.Stat(browser); err != nil {
+	figures := os.Getenv("CONSOLE_FIGURES") != ""           //nolint:forbidigo // a switch of this test
+	program := cmp.Or(os.Getenv("CONSOLE_CHROMIUM"), shell) //nolint:forbidigo // likewise
+	if figures {
+		program = browser
+	}
+	if _, err := os.Stat(program); err != nil {
 		t.Fatalf("%v: `make test` installs it", err)
 	}
 	install(t, here)
@@ -38,12 +46,16 @@ func TestConsole(t *testing.T) {
 		"--pool-min", "1", "--pool-max", "2", "--node-down-after", "8s",
 		"--oidc-issuer", "http://127.0.0.1:" + providerPort, "--oidc-client-id", "cloister", "--oidc-roles", "staff=member@course",
 	}})
+	at := c.Server // figures are of its loopback
+	if !figures {
+		at = laptop(t, c)
+	}
 	furnish(t, c)
 	control(t, c)
 	provide(t, c)
 	env := []string{
 		"CONSOLE_URL=http://127.0.0.1:3000/console/", "CONSOLE_CONTROL=http://" + controlAddr, "CONSOLE_LINK=" + invite(t, c, "ada"),
-		"CONSOLE_OTHER_LINK=" + invite(t, c, "bob"), "CONSOLE_CHROMIUM=" + browser, "CONSOLE_STATE=" + t.TempDir(),
+		"CONSOLE_OTHER_LINK=" + invite(t, c, "bob"), "CONSOLE_CHROMIUM=" + program, "CONSOLE_STATE=" + t.TempDir(),
 	}
 	if keep := os.Getenv("CONSOLE_KEEP"); keep != "" { //nolint:forbidigo // a switch of this test
 		hold(t, c, keep, env)
@@ -55,7 +67,7 @@ func TestConsole(t *testing.T) {
 	if only := os.Getenv("CONSOLE_ONLY"); only != "" { //nolint:forbidigo // likewise
 		args = append(args, "--grep", only)
 	}
-	out, code := c.Server.Run(ctx, "env", args...)
+	out, code := at.Run(ctx, "env", args...)
 	if code != 0 {
 		t.Fatalf("exit code %d\n%s", code, out)
 	}
@@ -80,7 +92,7 @@ func furnish(t *testing.T, c *harness.Cluster) {
 		"project create course --description Winter", "user create ada --role admin", "user create bob --role member --project course",
 		"network create lab", "volume create results --size 1GiB", "key create ci --role sandboxes",
 		"sandbox create --network lab --name db --timeout 2h -m user=ada -m job=db", "sandbox create --network lab --name web --timeout 2h -m user=ada -m job=web",
-		"image add small " + smallDisk(t), "vm create desk --image small --memory 64MiB --disk 64MiB",
+		"image add small " + smallDisk(t), "vm create desk --node server --image small --memory 64MiB --disk 64MiB",
 	} {
 		if out, code := c.Server.CLI(t.Context(), strings.Fields(command)...); code != 0 {
 			t.Fatalf("cloister %s: exit code %d: %s", command, code, out)

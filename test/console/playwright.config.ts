@@ -6,16 +6,18 @@ export default defineConfig({
   timeout: 180_000, // for machines that do other work too: what passes takes seconds
   expect: { timeout: 45_000 },
   workers: 2,
-  retries: 1, // interfaces come and go on this machine, and browsers give requests up then
+  retries: 1, // for a machine that stands still for a while
   reporter: 'list',
   use: {
     baseURL: process.env.CONSOLE_URL,
     launchOptions: { executablePath: process.env.CONSOLE_CHROMIUM },
+    actionTimeout: 90_000,
     screenshot: 'only-on-failure',
   },
   projects: [
     { name: 'sign in', testMatch: 'setup.ts' },
     { name: 'pages', testMatch: '*.spec.ts', dependencies: ['sign in'] },
     { name: 'restart', testMatch: 'restart.ts', dependencies: ['pages'] }, // nobody else can be at work then
+    ...(process.env.CONSOLE_FIGURES ? [{ name: 'figures', testMatch: '*.figure.ts', workers: 1, dependencies: ['sign in'] }] : []),
   ],
 })

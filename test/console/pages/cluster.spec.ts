@@ -1,5 +1,5 @@
 import { expect, test } from '@playwright/test'
-import { ada, press, row } from './people.ts'
+import { ada, go, press, row } from './people.ts'
 
 test.use({ storageState: ada })
 
@@ -33,7 +33,7 @@ test('volumes, networks, projects and keys are made and removed', async ({ page 
     ['projects', 'Create project', 'summer', 'Remove summer'],
     ['keys', 'Create key', 'robot', 'Revoke robot'],
   ] as const) {
-    await page.goto(path)
+    await go(page, path)
     await page.getByRole('button', { name: button }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByLabel('Name').fill(name)
@@ -55,6 +55,15 @@ test('a volume is copied, to keep it as it is', async ({ page }) => {
   await expect(dialog.getByText('cloister volume snapshot results --name results-kept')).toBeVisible()
   await dialog.getByRole('button', { name: 'Copy', exact: true }).click()
   await expect(row(page, 'results-kept')).toBeVisible()
+})
+
+test('the audit record is checked, and the scheduler is changed', async ({ page }) => {
+  await page.goto('audit')
+  await page.getByRole('button', { name: 'Check the record' }).click()
+  await expect(page.getByText('Nothing was taken out or changed')).toBeVisible()
+  await go(page, 'settings?tab=cluster')
+  await page.getByLabel('Strategy').selectOption('round_robin')
+  await expect(page.getByText(/"strategy":"round_robin".* cloister schedule set -/)).toBeVisible()
 })
 
 test('everything is found by a few letters', async ({ page }) => {

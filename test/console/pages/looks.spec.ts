@@ -1,73 +1,67 @@
-import { readFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
-import { ada, listen, row } from './people.ts'
+import { look } from './look.ts'
+import { ada, go, listen, row } from './people.ts'
 
 test.use({ storageState: ada })
 
-const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
-const pages = ['', 'sandboxes', 'vms', 'templates', 'images', 'volumes', 'networks', 'nodes', 'events', 'audit', 'users', 'projects', 'keys', 'settings']
-
-type Found = { violations: { id: string; impact: string; nodes: { html: string; failureSummary: string }[] }[] }
-
-for (const [look, scheme, size] of [
-  ['light', 'light', { width: 1280, height: 800 }],
-  ['dark', 'dark', { width: 1280, height: 800 }],
-  ['phone', 'light', { width: 390, height: 780 }],
-] as const) {
-  test(`every page in ${look}: nothing in the way of anybody, no error, no cut edge`, async ({ browser }) => {
-    const context = await browser.newContext({ storageState: ada, colorScheme: scheme, viewport: size, baseURL: process.env.CONSOLE_URL })
-    const page = await context.newPage()
-    const said = listen(page)
-    await page.goto('')
-    await page.evaluate(axe) // stays, since the pages change without being loaded anew
-    for (const path of pages) {
-      await page.evaluate(to => {
-        history.pushState({}, '', to)
-        dispatchEvent(new PopStateEvent('popstate'))
-      }, `/console/${path}`)
-      await expect(page.getByRole('heading', { level: 1 })).toBeVisible()
-      await expect(page.locator('.bars')).toHaveCount(0)
-      const { violations } = await page.evaluate(() => (globalThis as unknown as { axe: { run(): Promise<Found> } }).axe.run())
-      const serious = violations.filter(one => one.impact === 'serious' || one.impact === 'critical')
-      expect(serious.map(one => `${path} ${one.id}: ${one.nodes[0]?.html} ${one.nodes[0]?.failureSummary}`)).toEqual([])
-      expect(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path} is wider than the window`).toBe(true)
-      if (process.env.CONSOLE_PICTURES) await page.screenshot({ path: `${process.env.CONSOLE_PICTURES}/${path || 'overview'}-${look}.png` })
-    }
-    expect(said).toEqual([])
-    await context.close()
-  })
+/** Pages by their addresses, each with a text that it has once it is there. */
+const groups = {
+  machines: {
+    '': 'Room left',
+    sandboxes: 'job=index',
+    vms: 'desk',
+    'vms?tab=screens&search=desk': 'desk server',
+    templates: 'base',
+    images: 'small',
+    volumes: 'results',
+    networks: 'lab',
+  },
+  cluster: {
+    nodes: 'node1',
+    'nodes/server': 'Room for new sandboxes',
+    'events?search=node1': 'node1',
+    'events?tab=webhooks': 'No webhooks yet',
+    'audit?search=projects': 'POST /v1/projects',
+    'settings?tab=cluster': 'Where sandboxes go',
+    'templates/base': 'Latest build',
+  },
+  people: {
+    users: 'bob',
+    'users/bob': 'Nothing beyond the roles.',
+    projects: 'Winter',
+    'projects/course': 'bob',
+    'projects?tab=usage': 'Usage',
+    keys: 'ci',
+    settings: 'Where you are signed in',
+  },
 }
 
-test('what is behind the lists', async ({ page }) => {
-  const said = listen(page)
-  const look = async (name: string) => {
-    await expect(page.locator('.bars')).toHaveCount(0)
-    await page.evaluate(axe)
-    const { violations } = await page.evaluate(() => (globalThis as unknown as { axe: { run(): Promise<Found> } }).axe.run())
-    const serious = violations.filter(one => one.impact === 'serious' || one.impact === 'critical')
-    expect(serious.map(one => `${name} ${one.id}: ${one.nodes[0]?.html} ${one.nodes[0]?.failureSummary}`)).toEqual([])
-    if (process.env.CONSOLE_PICTURES) await page.screenshot({ path: `${process.env.CONSOLE_PICTURES}/in-${name}.png` })
-  }
-  for (const [list, text, tabs] of [
-    ['sandboxes', 'job=index', ['Summary', 'Files', 'Metrics', 'Snapshots', 'Timeline']],
-    ['vms', 'desk', ['Summary', 'Screen', 'Access']],
-    ['nodes', 'server', []],
-    ['templates', 'base', []],
-  ] as const) {
+for (const [group, pages] of Object.entries(groups))
+  test(`the looks of ${group}: nothing in the way of anybody, no error, no cut edge`, async ({ page }) => {
+    const said = listen(page)
+    for (const [path, text] of Object.entries(pages)) {
+      await go(page, path)
+      await expect(page.locator('#page')).toContainText(text)
+      await look(page, path.replace(/\W/g, '-') || 'overview')
+    }
+    expect(said).toEqual([])
+  })
+
+for (const [list, text, tabs] of [
+  ['sandboxes', 'job=index', { Summary: '.facts', Files: '.table, .message', Logs: '[role=log]', Metrics: 'canvas', Snapshots: '.message', Timeline: '.timeline' }],
+  ['vms', 'desk', { Summary: '.facts', Screen: '.screen .running', Access: '.table, .message' }],
+] as const)
+  test(`the looks of one of the ${list}, and of a new one`, async ({ page }) => {
+    const said = listen(page)
     await page.goto(list)
     await row(page, text).getByRole('link').first().click()
-    await expect(page.getByRole('heading', { level: 1 })).toBeVisible()
-    for (const tab of tabs) {
+    for (const [tab, shows] of Object.entries(tabs)) {
       await page.getByRole('link', { name: tab, exact: true }).click()
-      await look(`${list}-${tab.toLowerCase()}`)
+      await expect(page.locator(shows).first()).toBeVisible()
+      await look(page, `${list}-${tab.toLowerCase()}`)
     }
-    if (tabs.length === 0) await look(list)
-  }
-  for (const open of ['sandboxes?new=sandbox', 'vms?new=vm', 'events?tab=webhooks', 'projects?tab=usage', 'settings?tab=cluster']) {
-    await page.goto(open)
-    await expect(page.getByRole('heading', { level: 1 })).toBeVisible()
-    if (open.includes('new=')) await expect(page.getByRole('dialog')).toBeVisible()
-    await look(open.replace(/\W/g, '-'))
-  }
-  expect(said).toEqual([])
-})
+    await go(page, `${list}?new=one`)
+    await expect(page.getByRole('dialog')).toBeVisible()
+    await look(page, `${list}-new`)
+    expect(said).toEqual([])
+  })

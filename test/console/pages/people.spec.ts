@@ -1,4 +1,5 @@
 import { expect, test } from '@playwright/test'
+import { look } from './look.ts'
 import { ada, bob, row, signIn } from './people.ts'
 
 test('two users do not see each other’s things', async ({ browser }) => {
@@ -47,6 +48,7 @@ test('a session that ended elsewhere leads to the login, and from there back', a
   const elsewhere = await browser.newContext({ storageState: ada })
   await elsewhere.request.delete(`${at}sessions/${session_id}`, { headers: { Origin: new URL(at).origin } })
   await expect(page.getByText('Your session is over')).toBeVisible()
+  await look(page, 'login')
   await signIn(page, 'ada')
   await expect(page.getByRole('heading', { name: 'Events', level: 1 })).toBeVisible()
   await context.close()

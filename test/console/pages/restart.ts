@@ -1,7 +1,18 @@
 import { expect, test } from '@playwright/test'
-import { ada, row } from './people.ts'
+import { ada, more, row } from './people.ts'
 
 test.use({ storageState: ada })
+
+test('a node is drained, and says why it takes nothing', async ({ page }) => {
+  await page.goto('nodes/node1')
+  await more(page, 'Drain')
+  await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click()
+  await expect(page.getByRole('img', { name: /^Drain: [1-9]/ })).toBeVisible()
+  await expect(page.getByText('Nothing is left on it.')).toBeVisible()
+  await expect(page.locator('.fact', { hasText: 'Room for new sandboxes' })).toContainText(/takes none.*(drain|cordon)/)
+  await page.getByRole('button', { name: 'Uncordon' }).click()
+  await expect(page.getByRole('button', { name: 'Cordon', exact: true })).toBeVisible()
+})
 
 test('a server that restarts under an open page costs a notice', async ({ page, request }) => {
   await page.goto('sandboxes')

@@ -1,9 +1,11 @@
+import { readFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
-import { ada, press, row } from './people.ts'
+import { look } from './look.ts'
+import { ada, go, more, press, row } from './people.ts'
 
 test.use({ storageState: ada })
 
-test('a sandbox is made, paused, resumed and ended, and each page says by which command', async ({ page }) => {
+test('a sandbox is made, paused, resumed, kept, forked and ended, and each page says by which command', async ({ page }) => {
   await page.goto('sandboxes')
   await page.getByRole('button', { name: 'Create sandbox' }).click()
   const dialog = page.getByRole('dialog')
@@ -17,8 +19,16 @@ test('a sandbox is made, paused, resumed and ended, and each page says by which 
   await expect(page.getByText(`cloister sandbox pause ${id}`)).toBeVisible()
   await page.getByRole('button', { name: 'Resume' }).click()
   await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeVisible()
-  await page.getByRole('button', { name: 'More' }).click()
-  await page.getByRole('menuitem', { name: 'End', exact: true }).click()
+  await page.getByRole('link', { name: 'Snapshots' }).click()
+  await more(page, 'Snapshot')
+  await dialog.getByLabel('Name').fill(`Before ${id}`)
+  await dialog.getByRole('button', { name: 'Snapshot' }).click()
+  await expect(row(page, `before-${id}`)).toBeVisible()
+  await more(page, 'Fork')
+  await dialog.getByRole('button', { name: 'Fork' }).click()
+  await expect(page.getByText('One copy runs')).toBeVisible()
+  await row(page, id).getByRole('link').click()
+  await more(page, 'End')
   await page.getByRole('dialog').getByRole('button', { name: 'End' }).click()
   await expect(page.getByRole('heading', { name: 'Sandboxes', level: 1 })).toBeVisible()
   await expect(row(page, id)).toHaveCount(0)
@@ -83,48 +93,46 @@ test('what changes elsewhere shows by itself, in every tab', async ({ context })
   for (const page of [one, other]) await expect(row(page, 'job=elsewhere')).toHaveCount(0)
 })
 
-test('a terminal and files', async ({ page }) => {
+test('a terminal, a port and files', async ({ page }) => {
   await page.goto('sandboxes')
   await row(page, 'job=train').getByRole('link').click()
   await page.getByRole('link', { name: 'Terminal' }).click()
   await expect(page.getByText('Connected')).toBeVisible()
   await page.keyboard.type('mkdir -p /tmp/notes; echo $((6*7)) > /tmp/notes/answer.txt; cat /tmp/notes/answer.txt\n')
   await expect(page.locator('.xterm-rows > div', { hasText: /^42\s*$/ })).toBeVisible()
-  await page.goto(`${page.url().split('?')[0]}?tab=files&path=/tmp/notes`)
+  await page.keyboard.type('/usr/local/bin/cloister-guest -addr :8123 2>/dev/null &\n') // the only server that this template has
+  await look(page, 'sandboxes-terminal')
+
+  const title = await page.title()
+  await page.getByRole('button', { name: 'Screen reader mode' }).click()
+  await page.locator('.xterm').click()
+  await page.keyboard.type("printf '\\e]0;<img src=x>\\a'; echo begun; cat; echo ended\n")
+  const read = page.locator('.xterm').getByRole('listitem')
+  await expect(read.filter({ hasText: /^begun/ })).toHaveCount(1)
+  await expect(page).toHaveTitle(title)
+  await page.keyboard.press('Shift+Escape')
+  await expect(page.getByRole('button', { name: 'Keys' })).toBeFocused()
+  await page.keyboard.press('Enter')
+  await page.getByRole('menuitem', { name: 'Ctrl D' }).click()
+  await expect(read.filter({ hasText: /^ended/ })).toHaveCount(1)
+  await page.getByRole('link', { name: 'Summary' }).click()
+  const served = await page.getByRole('link', { name: '8123', exact: true }).getAttribute('href')
+  await expect(await page.request.get(`${served}health`)).toBeOK()
+
+  await go(page, `sandboxes/${new URL(page.url()).pathname.split('/').pop()}?tab=files&path=/tmp/notes`)
   await press(page, 'answer.txt', 'Edit answer.txt')
   const text = page.getByRole('dialog').getByLabel('Content')
   await expect(text).toHaveValue('42\n')
   await text.fill('43\n')
   await page.getByRole('button', { name: 'Save' }).click()
   await expect(page.getByText('answer.txt is saved')).toBeVisible()
+  const saved = page.waitForEvent('download')
+  await row(page, 'answer.txt').hover()
+  await page.getByRole('link', { name: 'Download answer.txt' }).click()
+  expect(readFileSync(await (await saved).path(), 'utf8')).toBe('43\n')
   await page.locator('input[type=file]').setInputFiles({ name: 'böse <x>.txt', mimeType: 'text/plain', buffer: Buffer.from('ä') })
   await expect(row(page, 'böse <x>.txt')).toBeVisible()
   await press(page, 'böse', /^Delete/)
   await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click()
   await expect(row(page, 'böse')).toHaveCount(0)
-})
-
-test('how long a key takes to the screen', async ({ page }) => {
-  test.skip(!process.env.CONSOLE_FIGURES, 'a figure, for docs/benchmarks.md')
-  await page.goto('sandboxes')
-  await row(page, 'job=index').getByRole('link').click()
-  await page.getByRole('link', { name: 'Terminal' }).click()
-  await expect(page.getByText('Connected')).toBeVisible()
-  await page.keyboard.type('cat\n')
-  await page.evaluate(() => {
-    const all: number[] = []
-    let pressed = 0
-    addEventListener('keydown', () => { pressed = performance.now() }, true)
-    new MutationObserver(() => {
-      if (pressed) all.push(performance.now() - pressed)
-      pressed = 0
-    }).observe(document.querySelector('.xterm-rows') as Element, { childList: true, subtree: true, characterData: true })
-    Object.assign(globalThis, { took: all })
-  })
-  for (let i = 0; i < 200; i++) {
-    await page.keyboard.press('abcdefgh'[i % 8] ?? 'a', { delay: 10 })
-    await page.waitForFunction(count => (globalThis as unknown as { took: number[] }).took.length > count, i)
-  }
-  const took = await page.evaluate(() => (globalThis as unknown as { took: number[] }).took.toSorted((a, b) => a - b))
-  console.log(`a key to the screen: p50 ${took[100]?.toFixed(1)} ms, p95 ${took[190]?.toFixed(1)} ms`)
 })

@@ -1,5 +1,5 @@
 import { expect, test } from '@playwright/test'
-import { ada, row } from './people.ts'
+import { ada, fresh, more, row } from './people.ts'
 
 test.use({ storageState: ada })
 
@@ -19,9 +19,30 @@ test('somebody is let into one machine alone, until that is revoked', async ({ p
   await expect(row(page, 'mila')).toHaveCount(0)
 })
 
-test('a virtual machine has a serial line, and is turned off and on', async ({ page }) => {
-  await page.goto('vms')
-  await row(page, 'desk').getByRole('link').click()
+test('a virtual machine is made on a chosen node, has a screen and a serial line, and is turned off and on', async ({ page }) => {
+  const name = fresh('bench')
+  const sent: string[] = []
+  page.on('websocket', socket => socket.on('framesent', ({ payload }) => sent.push(Buffer.from(payload).toString('hex'))))
+  await page.goto('vms?new=vm')
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Name').fill(name)
+  await dialog.getByLabel('Image').selectOption('small')
+  await dialog.getByLabel('Node', { exact: true }).selectOption('server')
+  for (const size of ['Memory', 'Disk']) await dialog.getByLabel(size).fill('64 MB')
+  await dialog.getByRole('button', { name: 'Create virtual machine' }).click()
+  await expect(dialog).toContainText('it is shown once')
+  await dialog.getByRole('button', { name: 'Close' }).last().click()
+  await page.getByRole('button', { name: 'Keys' }).click()
+  await page.getByRole('menuitem', { name: 'Alt Tab' }).click()
+  await expect.poll(() => sent.join()).toContain('0000ff09') // the keysym of Tab
+  await page.getByRole('button', { name: 'Full screen' }).click()
+  await expect(page.locator('.screen:fullscreen canvas')).toBeVisible()
+  await page.getByRole('button', { name: 'Type the clipboard' }).click()
+  await dialog.getByLabel('Text to type').fill('z')
+  await dialog.getByRole('button', { name: 'Type it' }).click()
+  await expect.poll(() => sent.join()).toContain('0000007a')
+  await page.getByRole('link', { name: 'Summary' }).click()
+  await expect(page.locator('.fact', { hasText: /^Node/ })).toContainText('server')
   await page.getByRole('link', { name: 'Serial line' }).click()
   await expect(page.getByText('Connected')).toBeVisible()
   await page.keyboard.type('hello')
@@ -36,4 +57,7 @@ test('a virtual machine has a serial line, and is turned off and on', async ({ p
   await expect(row(page, 'clean')).toBeVisible()
   await page.getByRole('button', { name: 'Start' }).click()
   await expect(page.getByText('Running').first()).toBeVisible()
+  await more(page, 'Remove')
+  await dialog.getByRole('button', { name: 'Remove' }).click()
+  await expect(page.getByText(`${name} is gone`)).toBeVisible()
 })

@@ -1,5 +1,6 @@
 import { type Browser, expect, type Page, test } from '@playwright/test'
-import { ada, listen } from './people.ts'
+import { look } from './look.ts'
+import { ada, fresh, listen, row } from './people.ts'
 
 test.use({ storageState: ada })
 
@@ -16,10 +17,6 @@ async function type(page: Page, text: string) {
   await expect(page.getByText('Connected')).toBeVisible()
   await page.locator('.xterm').click()
   await page.keyboard.type(`${text}\n`)
-}
-
-const picture = async (page: Page, name: string) => {
-  if (process.env.CONSOLE_PICTURES) await page.screenshot({ path: `${process.env.CONSOLE_PICTURES}/workshop-${name}.png` })
 }
 
 const task = `# First steps
@@ -41,10 +38,11 @@ whoami > name.txt
 `
 
 test('a course by a list: each has a machine, the host sees all of them and helps', async ({ page, browser }) => {
+  const name = fresh('python')
   await page.goto('workshops')
   await page.getByRole('button', { name: 'New workshop' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByLabel('Name', { exact: true }).fill('python')
+  await dialog.getByLabel('Name', { exact: true }).fill(name)
   await dialog.getByLabel('From a file, as spreadsheets save it').setInputFiles({
     name: 'klasse.csv',
     mimeType: 'text/csv',
@@ -52,17 +50,18 @@ test('a course by a list: each has a machine, the host sees all of them and help
   })
   await expect(dialog.getByLabel('Participants')).toHaveValue('Jürgen Groß <j@example.org>\nAda Lovelace')
   await dialog.getByLabel('Instructions').fill(task)
-  await picture(page, 'new')
+  await look(page, 'workshop-new')
   await dialog.getByRole('button', { name: 'Make it' }).click()
   const links = page.locator('.links li')
   await expect(links).toHaveCount(2)
   await expect(links.first()).toContainText('Jürgen Groß')
   const rows = (await links.locator('code').allTextContents()).map(link => [link])
+  await look(page, 'workshop-links')
   const saved = page.waitForEvent('download')
   await page.getByRole('button', { name: 'Save as CSV' }).click()
-  expect((await saved).suggestedFilename()).toBe('python.csv')
+  expect((await saved).suggestedFilename()).toBe(`${name}.csv`)
   await page.getByRole('dialog').getByRole('button', { name: 'Close' }).last().click()
-  await expect(page.getByRole('heading', { name: 'python' })).toBeVisible()
+  await expect(page.getByRole('heading', { name })).toBeVisible()
 
   const [his, hers] = [await visitor(browser), await visitor(browser)]
   const said = listen(his)
@@ -76,16 +75,16 @@ test('a course by a list: each has a machine, the host sees all of them and help
   await his.getByText('a link').click()
   await expect(his).toHaveTitle(/python/)
   await expect(his.getByText('Lovelace')).toHaveCount(0)
-  await picture(his, 'place')
+  await look(his, 'workshop-place')
   await hers.goto(here(rows[1]?.at(-1) ?? ''))
   await type(hers, 'cat')
 
   await expect(page.locator('.picture.text').first()).toContainText('it is 42')
-  await picture(page, 'host')
+  await look(page, 'workshop-host')
   await page.getByRole('link', { name: /Jürgen Groß/ }).click()
   await type(page, 'echo "help $((1+1))"')
   await expect(his.locator('.xterm-rows')).toContainText('help 2')
-  await picture(page, 'look')
+  await look(page, 'workshop-look')
   await his.reload()
   await expect(his.locator('.xterm-rows')).toContainText('it is 42') // what was there before
 
@@ -101,31 +100,32 @@ test('a course by a list: each has a machine, the host sees all of them and help
   await expect(his.locator('.xterm-rows')).not.toContainText('it is 42')
   expect(said).toEqual([])
 
-  await page.getByRole('link', { name: 'python' }).click()
+  await page.getByRole('link', { name }).click()
   await page.getByRole('button', { name: 'Extend by an hour' }).click()
-  await expect(page.getByText('Workshop python goes on')).toBeVisible()
+  await expect(page.getByText(`Workshop ${name} goes on`)).toBeVisible()
   await page.getByRole('button', { name: 'More' }).click()
   await page.getByRole('menuitem', { name: 'End it' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'End it' }).click()
   await expect(page.getByRole('heading', { name: 'Workshops', level: 1 })).toBeVisible()
-  await expect(his.getByText('The workshop python has ended')).toBeVisible()
+  await expect(his.getByText(`The workshop ${name} has ended`)).toBeVisible()
+  for (const one of [his, hers]) await one.context().close()
 })
 
 test('a course by one link, with a shared laptop and an end that is near', async ({ page, browser, request }) => {
   const api = new URL('/v1/workshops', process.env.CONSOLE_URL).href
   const headers = { Origin: new URL(api).origin }
-  const made = await request.post(api, { headers, data: { name: 'algebra', places: 3, deadline: new Date(Date.now() + 10 * 60_000) } })
+  const name = fresh('algebra')
+  const made = await request.post(api, { headers, data: { name, places: 3, deadline: new Date(Date.now() + 10 * 60_000) } })
   const { id, link } = await made.json()
   const laptop = await visitor(browser, { width: 390, height: 780 })
   await laptop.goto(here(link))
   await expect(laptop.getByText('algebra')).toHaveCount(0) // who only looks learns nothing
-  await picture(laptop, 'join-phone')
+  await look(laptop, 'workshop-join')
   await laptop.getByLabel('Your name').fill('Grace')
   await laptop.getByRole('button', { name: 'Begin' }).click()
   await type(laptop, 'echo "grace $((40+2))"')
   await expect(laptop.locator('.xterm-rows')).toContainText('grace 42')
   await expect(laptop.getByText(/The workshop ends in/)).toBeVisible()
-  await picture(laptop, 'place-phone')
   await laptop.goto('login')
   await laptop.goto(here(link))
   await expect(laptop.getByText('Grace has a machine here already')).toBeVisible()
@@ -139,12 +139,17 @@ test('a course by one link, with a shared laptop and an end that is near', async
   await expect(laptop.getByText('Connected')).toBeVisible()
   await expect(laptop.getByText('Grace')).toHaveCount(0)
 
-  await page.goto(`workshops/${id}`)
+  await page.goto('workshops')
+  await expect(row(page, name)).toBeVisible()
+  await look(page, 'workshops')
+  await row(page, name).getByRole('link').click()
+  await page.getByRole('link', { name: 'List' }).click()
   await expect(page.getByText('2 of 3 have joined')).toBeVisible()
   await expect(page.getByText(/It ends in/)).toBeVisible()
-  await picture(page, 'host-soon')
+  await look(page, 'workshop-host-soon')
   await page.getByRole('status').getByRole('button', { name: 'Extend by an hour' }).click()
   await expect(page.getByText(/It ends in/)).toHaveCount(0)
   const over = await request.delete(`${api}/${id}`, { headers })
   expect(over.status()).toBe(204)
+  await laptop.context().close()
 })

@@ -1,0 +1,61 @@
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { gunzipSync } from 'node:zlib'
+import { expect, test } from '@playwright/test'
+import { look } from './look.ts'
+import { ada } from './people.ts'
+
+test.use({ storageState: ada })
+
+const dockerfile = 'FROM greetings\nARG WHO\nCOPY . /app\nRUN /app/greet.sh\n'
+
+test('a Dockerfile is mended, built with a live log, stopped, and built again', async ({ page }) => {
+  for (const [name, content] of Object.entries({
+    Dockerfile: Buffer.from(`\ufeff${dockerfile}COPY missing /\n`.replaceAll('\n', '\r\n'), 'utf16le'), // as PowerShell saves it
+    '.dockerignore': '.env\n',
+    '.env': 'hunter2',
+    'greet.sh': '#!/bin/sh\necho "$(cat /app/texts/*ü.txt /app/empty) <b>$WHO</b>"\n',
+    [`texts/${'ü'.repeat(70)}.txt`]: 'hello',
+    empty: '',
+    unique: crypto.randomUUID(), // the server has nothing of an earlier try
+  })) {
+    const path = test.info().outputPath('my app', name)
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, content)
+  }
+  const sent: string[] = []
+  await page.route('**/v1/files/**', route => {
+    const body = route.request().postDataBuffer()
+    if (body) sent.push(gunzipSync(body).toString())
+    return route.continue()
+  })
+  await page.goto('templates')
+  await page.getByRole('button', { name: 'Create template' }).click()
+  const dialog = page.getByRole('dialog')
+  const build = dialog.getByRole('button', { name: 'Build', exact: true })
+  const text = dialog.getByLabel('Dockerfile', { exact: true })
+  await dialog.getByLabel('Name').fill('greeter')
+  await dialog.getByLabel('Directory').setInputFiles(test.info().outputPath('my app'))
+  await dialog.getByLabel('Build on').selectOption('base')
+  await dialog.getByLabel('Build arguments').fill('WHO=ada')
+  await expect(dialog).toContainText(`cloister template build 'my app' --name greeter --from-template base --build-arg WHO=ada`)
+  await build.click()
+  await expect(dialog.getByRole('alert')).toContainText('line 5: "missing": no such file')
+  await look(page, 'templates-new')
+
+  await page.route('**/v1/builds/**', route => route.abort(), { times: 1 }) // the log goes on after a lost connection
+  await text.fill(`${dockerfile}RUN sleep 600\n`)
+  await build.click()
+  await expect(page.getByRole('log')).toContainText('hello <b>ada</b>')
+  await look(page, 'templates-log')
+  await page.getByRole('button', { name: 'Stop the build' }).click()
+  await expect(page.getByText(/cloister template cancel \S+/)).toBeVisible()
+  await expect(page.locator('.head .state')).toHaveText('Failed')
+
+  await page.getByRole('button', { name: 'Build again' }).click()
+  await expect(text).toHaveValue(/sleep 600/)
+  await text.fill(dockerfile)
+  await build.click()
+  await expect(page.getByRole('button', { name: 'Start a sandbox' })).toBeVisible({ timeout: 120_000 })
+  expect(sent.map(one => one.includes('hunter2')), 'sent once, without what is ignored').toEqual([false])
+})
