@@ -1,0 +1,46 @@
+//go:build emulated
+
+package hosts_test
+
+import (
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/cloister-dev/cloister/test/emulator"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// TestClusterVMNodeKilled ends a node with its QEMU. No other node runs the machine, which starts from its disk once its own is back.
+func TestClusterVMNodeKilled(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Flags: hasty("--pool-min", "0", "--pool-max", "0")})
+	run := func(args ...string) {
+		t.Helper()
+		if out, code := c.Server.CLI(t.Context(), args...); code != 0 {
+			t.Fatalf("%q: exit code %d, %s", args, code, out)
+		}
+	}
+	run("image", "add", "small", smallDisk(t))
+	run("vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
+	talk(t, c.Client(), "one", "", "start 1")
+	v, err := c.Client().VM(t.Context(), "one")
+	if err != nil {
+		t.Fatal(err)
+	}
+	qemu, err := strconv.Atoi(strings.TrimSpace(emulator.Output(t, "/", "pgrep", "-f", v.ID)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	node := c.Machine(v.NodeID)
+	node.Kill()
+	_ = syscall.Kill(qemu, syscall.SIGKILL) // in its jail the lab does not know it
+	eventually(t, vmPatience, func() error { return vmIs(t, c.Client(), "one", "unknown") })
+	if _, code := c.Server.CLI(t.Context(), "vm", "start", "one"); code == 0 {
+		t.Error("a machine was started without its node")
+	}
+	node.Again()
+	eventually(t, vmPatience, func() error { return vmIs(t, c.Client(), "one", "crashed") })
+	run("vm", "start", "one")
+	talk(t, c.Client(), "one", "", "start 2")
+}
