@@ -57,11 +57,12 @@ func parseLockRequest(name string) (r lockRequest, ok bool) {
 	return r, errors.Join(err1, err2, err3) == nil && start >= 0 && start <= end
 }
 
-// ownRules are the system calls that locks take, and orders, and that gVisor's file server does without.
+// ownRules are the system calls that locks take, flushes and orders, and that gVisor's file server does without.
 func ownRules() seccomp.SyscallRules {
 	return seccomp.MakeSyscallRules(map[uintptr]seccomp.SyscallRule{
 		unix.SYS_RECVMSG: seccomp.PerArg{seccomp.EqualTo(orderSocket), seccomp.AnyValue{}, seccomp.EqualTo(unix.MSG_CMSG_CLOEXEC)},
 		unix.SYS_FLOCK:   seccomp.MatchAll{},
+		unix.SYS_SYNCFS:  seccomp.MatchAll{},
 		unix.SYS_FCNTL: seccomp.Or{
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_DUPFD_CLOEXEC)},
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_OFD_GETLK)},
@@ -133,7 +134,11 @@ func (t *lockTable) answer(c *lisafs.Connection, id lisafs.FDID, r lockRequest) 
 		return "", unix.EINVAL
 	}
 	// The file server does not export its descriptor of the file.
-	f, key, err := t.open(int(reflect.ValueOf(fd).Elem().FieldByName("impl").Elem().Elem().FieldByName("hostFD").Int()))
+	host := int(reflect.ValueOf(fd).Elem().FieldByName("impl").Elem().Elem().FieldByName("hostFD").Int())
+	if r.op == flushFile || r.op == flushAll {
+		return "", flushOnMachine(host, r.op)
+	}
+	f, key, err := t.open(host)
 	if err != nil {
 		return "", err
 	}
@@ -162,7 +167,7 @@ func (t *lockTable) carryOut(f *lockedFile, r lockRequest) error {
 		return t.beginWrite(f)
 	case endWrite:
 		return t.endWrite(f)
-	case findRegion: // changes nothing, and is answered before
+	case findRegion, flushFile, flushAll: // change no lock, and are answered before
 	}
 	return unix.EINVAL
 }

@@ -31,9 +31,10 @@ import (
 //nolint:gochecknoglobals // a sentry has one guest
 var inUse atomic.Bool
 
-// Install has the sentry open files of shared directories as sharedFile. It comes before the kernel is made.
+// Install has the sentry open files of served directories as flushedFile, and those of shared ones as sharedFile too. It comes before the kernel is made.
 func Install() {
 	state.Register((*sharedFile)(nil))
+	installFlushes()
 	opening := func(read func(arch.SyscallArguments) opened) func(kernel.SyscallFn) kernel.SyscallFn {
 		return func(call kernel.SyscallFn) kernel.SyscallFn {
 			return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
@@ -88,6 +89,7 @@ func (o opened) open(t *kernel.Task) (int32, error) {
 		return 0, err
 	}
 	defer file.DecRef(t)
+	checkFlushes(file)
 	share(t.Kernel(), file)
 	return t.NewFDFrom(0, file, kernel.FDFlags{CloseOnExec: o.flags&linux.O_CLOEXEC != 0})
 }
