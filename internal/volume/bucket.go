@@ -73,7 +73,7 @@ func (c *copied) recover(ctx context.Context, id sandbox.VolumeID, size int64) (
 	last, err := c.fill(ctx, id, mark)
 	if err == nil {
 		c.keeper.copier.watch(id, c.how)
-		return last, os.Remove(mark)
+		return last, finish(c.files(id))
 	}
 	return time.Time{}, errors.Join(fmt.Errorf("recover volume %s from its last copy: %w", id, err), c.directory.remove(context.WithoutCancel(ctx), id, false))
 }

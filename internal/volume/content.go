@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -341,17 +342,16 @@ func (q *request) write() (err error) {
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, q.root.Remove(part))
+			err = errors.Join(err, ignoreGone(q.root.Remove(part)))
 		}
 	}()
-	err = sparse.Copy(f, q.r.Body)
+	if err = sparse.Copy(f, q.r.Body); err == nil {
+		err = cmp.Or(owner.give(q.root, part), f.Sync())
+	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	if err := owner.give(q.root, part); err != nil {
-		return err
-	}
-	if err := q.root.Rename(part, q.name); err != nil {
+	if err := cmp.Or(q.root.Rename(part, q.name), flushDir(q.root, path.Dir(q.name))); err != nil {
 		return err
 	}
 	e, err := q.entry(q.name)

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -109,5 +110,27 @@ func TestSize(t *testing.T) {
 	}
 	if err := k.put(ctx, &agentv1.Volume{Id: string(sandbox.NewVolumeID()), SizeBytes: 1 << 50}, false); !errors.Is(err, sandbox.ErrExhausted) && !errors.Is(err, syscall.EFBIG) {
 		t.Errorf("more than the disk has: %v", err)
+	}
+}
+
+// TestCopiesShareBlocks makes more copies of a volume than its disk would have room for.
+func TestCopiesShareBlocks(t *testing.T) {
+	needRoot(t)
+	image, dir := filepath.Join(t.TempDir(), "xfs.img"), t.TempDir()
+	if err := runTool(t.Context(), "mkfs.xfs", "-q", "-m", "reflink=1", "-d", "file,size=300m,name="+image); err != nil {
+		t.Fatal(err)
+	}
+	if err := runTool(t.Context(), "mount", "-o", "loop", image, dir); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) }) // else the directory cannot be removed, which is reported
+	k := newKeeper(t)
+	k.cfg.Dir = dir
+	id, files := k.sized(t, 0, "")
+	if err := os.WriteFile(filepath.Join(files, "large"), bytes.Repeat([]byte("x"), 32<<20), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range 10 {
+		k.sized(t, 0, id)
 	}
 }

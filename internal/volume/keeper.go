@@ -210,7 +210,7 @@ func (k *Keeper) copyFiles(ctx context.Context, from sandbox.VolumeID, to *agent
 	err = runTool(ctx, "cp", "-a", "--reflink=auto", "--sparse=auto", "--", source+"/.", target)
 	switch {
 	case err == nil:
-		return os.Remove(mark)
+		return finish(target)
 	case !strings.Contains(err.Error(), "No space left on device"):
 		return fmt.Errorf("copy the files: %w", err)
 	case to.GetSizeBytes() > 0:

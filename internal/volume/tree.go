@@ -215,6 +215,9 @@ func (q *request) takeTree() error {
 			return err
 		}
 	}
+	if err := flushTree(top); err != nil { // who has sent them may delete them now
+		return err
+	}
 	q.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
