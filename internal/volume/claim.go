@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/durable"
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -76,8 +79,44 @@ func (d *directory) mine(id sandbox.VolumeID) error {
 	if err != nil {
 		return fmt.Errorf("see which node has volume %s: %w", id, err)
 	}
-	if owner := strings.TrimSpace(string(text)); owner != string(d.keeper.cfg.Node) {
-		return &elsewhere{sandbox.Conflictf("volume %s went to node %.80s while node %s was away: ask the cluster's server for it", id, owner, d.keeper.cfg.Node)}
+	return d.keeper.owns(id, strings.TrimSpace(string(text)))
+}
+
+func (k *Keeper) owns(id sandbox.VolumeID, owner string) error {
+	if owner != string(k.cfg.Node) {
+		return &elsewhere{sandbox.Conflictf("volume %s went to node %.80s while node %s was away: ask the cluster's server for it", id, owner, k.cfg.Node)}
 	}
 	return nil
+}
+
+// ownerAttribute is ownerFile for the volume of a program, beside whose files there is no place. No sandbox reaches attributes of this kind. Where the
+// file system has none, the program alone keeps machines apart.
+const ownerAttribute = "trusted.cloister.node"
+
+func (p *plugin) claim(ctx context.Context, id sandbox.VolumeID, _ bool) error {
+	dir, err := p.attach(ctx, id)
+	if err != nil || ownerOf(dir) == string(p.keeper.cfg.Node) {
+		return err
+	}
+	if err = unix.Setxattr(dir, ownerAttribute, []byte(p.keeper.cfg.Node), 0); err == nil {
+		err = durable.SyncDir(dir)
+	}
+	if err != nil && ownerOf(dir) != "" {
+		return fmt.Errorf("note which node has volume %s: %w", id, err)
+	}
+	return nil
+}
+
+func (p *plugin) mine(id sandbox.VolumeID, dir string) error {
+	return p.keeper.owns(id, cmp.Or(ownerOf(dir), string(p.keeper.cfg.Node)))
+}
+
+// ownerOf is empty where a directory names none.
+func ownerOf(dir string) string {
+	var name [256]byte
+	n, err := unix.Getxattr(dir, ownerAttribute, name[:])
+	if err != nil {
+		return ""
+	}
+	return string(name[:n])
 }

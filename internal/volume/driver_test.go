@@ -148,8 +148,8 @@ esac
 		}
 		return s
 	}
-	if _, err := k.ProbeStorage(ctx, &agentv1.ProbeStorageRequest{Storage: class()}); err != nil {
-		t.Error(err)
+	if resp, err := k.ProbeStorage(ctx, &agentv1.ProbeStorageRequest{Storage: class()}); err != nil || resp.GetBytesPerSecond() <= 0 {
+		t.Errorf("probe: %v, %v", resp, err)
 	}
 	v := &agentv1.Volume{Id: string(sandbox.NewVolumeID()), Storage: class()}
 	if err := k.put(ctx, v, false); err != nil {
@@ -170,7 +170,7 @@ esac
 		t.Error(err)
 	}
 	log, err := os.ReadFile(filepath.Join(disks, "log"))
-	if want := "probe,create,attach,detach,detach,delete"; err != nil || strings.Join(strings.Fields(string(log)), ",") != want {
+	if want := "probe,create,attach,detach,delete,create,attach,detach,detach,delete"; err != nil || strings.Join(strings.Fields(string(log)), ",") != want {
 		t.Errorf("asked for %q, %v; want %s", log, err, want)
 	}
 	full := &agentv1.Volume{Id: string(sandbox.NewVolumeID()), Storage: class("pool", "full")}

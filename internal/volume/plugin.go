@@ -2,6 +2,7 @@ package volume
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -101,7 +102,7 @@ func (p *plugin) prepare(ctx context.Context, id sandbox.VolumeID, size int64, m
 			return err
 		}
 	}
-	dir, err := p.open(ctx, id)
+	dir, err := p.attach(ctx, id)
 	if err != nil || made {
 		return err
 	}
@@ -120,8 +121,16 @@ func openToAll(dir string) error {
 	return os.Chmod(dir, info.Mode()|openMode)
 }
 
-// open attaches the volume once; after a restart of the machine or the node it is attached again.
 func (p *plugin) open(ctx context.Context, id sandbox.VolumeID) (string, error) {
+	dir, err := p.attach(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	return dir, p.mine(id, dir)
+}
+
+// attach attaches the volume once; after a restart of the machine or the node it is attached again.
+func (p *plugin) attach(ctx context.Context, id sandbox.VolumeID) (string, error) {
 	if dir := p.keeper.attached(id); dir != "" {
 		return dir, nil
 	}
@@ -152,11 +161,19 @@ func (p *plugin) remove(ctx context.Context, id sandbox.VolumeID, keep bool) err
 	return err
 }
 
-func (p *plugin) probe(ctx context.Context, req *agentv1.ProbeStorageRequest) (*agentv1.ProbeStorageResponse, error) {
-	if !req.GetForget() {
-		if _, err := p.run(ctx, "probe", "", 0); err != nil {
-			return nil, err
-		}
+// probe asks the program, and then tries a volume of it as any directory is tried.
+func (p *plugin) probe(ctx context.Context, req *agentv1.ProbeStorageRequest) (resp *agentv1.ProbeStorageResponse, err error) {
+	if req.GetForget() {
+		return &agentv1.ProbeStorageResponse{}, nil
 	}
-	return &agentv1.ProbeStorageResponse{}, nil
+	if _, err := p.run(ctx, "probe", "", 0); err != nil {
+		return nil, err
+	}
+	id := sandbox.NewVolumeID()
+	defer func() { err = cmp.Or(err, p.remove(context.WithoutCancel(ctx), id, false)) }()
+	if err := p.prepare(ctx, id, 0, false); err != nil {
+		return nil, err
+	}
+	d := &directory{keeper: p.keeper, dir: p.keeper.attached(id), called: "what plugin " + filepath.Base(p.program) + " attaches"}
+	return d.probe(ctx, req)
 }
