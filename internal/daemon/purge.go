@@ -92,7 +92,7 @@ func (d *daemon) purgeNode(ctx context.Context, id sandbox.NodeID) error {
 		return fmt.Errorf("end sandboxes: %w", err)
 	}
 	volumes := volume.Config{Node: id, Dir: d.path("node", "volumes"), Dirs: d.cfg.StorageDirs, Log: d.log}
-	if err := errors.Join(volume.Purge(ctx, volumes), remote.Forget(d.storageMounts())); err != nil {
+	if err := errors.Join(remote.Forget(d.storageMounts()), volume.Purge(ctx, volumes)); err != nil {
 		return fmt.Errorf("remove volumes: %w", err)
 	}
 	if err := parts.network.Purge(ctx); err != nil {

@@ -41,6 +41,8 @@ type how struct {
 	CopyKey    []byte `json:"copy_key,omitempty"`
 	// Reclaim is what becomes of its files when the machine is purged.
 	Reclaim string `json:"reclaim,omitempty"`
+	// Everywhere says that other machines change its files at the same time.
+	Everywhere bool `json:"everywhere,omitempty"`
 }
 
 func howOf(s *agentv1.Storage) how {
@@ -49,6 +51,7 @@ func howOf(s *agentv1.Storage) how {
 
 func howOfVolume(v *agentv1.Volume) how {
 	h := howOf(v.GetStorage())
+	h.Everywhere = !v.GetSole()
 	if h.Reclaim = sandbox.ReclaimDelete; v.GetStorage().GetKeep() {
 		h.Reclaim = sandbox.ReclaimKeep
 	}

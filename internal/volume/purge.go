@@ -9,10 +9,12 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/volume/remote"
 )
 
 // Purge ends what a machine has of volumes, before its data directory is removed: disks are unmounted, and the files of volumes that are this machine's in other
 // directories are deleted, or kept, as their class says. Those that other machines reach too stay as they are, and what is in the bucket.
+// It comes after remote.Forget, as block devices are given up only once they are unmounted.
 func Purge(ctx context.Context, cfg Config) error {
 	k := New(cfg)
 	notes, _ := filepath.Glob(k.noteFile("*")) // fails for a bad pattern alone
@@ -32,6 +34,12 @@ func Purge(ctx context.Context, cfg Config) error {
 }
 
 func (k *Keeper) purge(ctx context.Context, id sandbox.VolumeID, h how) error {
+	if pool := h.Parameters["pool"]; h.Driver == sandbox.StorageCeph && pool != "" {
+		if err := remote.Detach(ctx, pool, string(id)); err != nil {
+			k.cfg.Log.WarnContext(ctx, "block device of a volume is left", slog.String("image", pool+"/"+string(id)), slog.Any("err", err))
+		}
+		return nil
+	}
 	dir := h.Parameters["dir"]
 	if dir == "" || h.Driver == sandbox.StorageExec {
 		return nil

@@ -26,6 +26,9 @@ func (k *Keeper) remote(h how) (driver, error) {
 	if im := k.servers.Images(source); im != nil {
 		return &images{keeper: k, of: im}, nil
 	}
+	if h.Everywhere {
+		source = source.Shared()
+	}
 	s := &server{directory: directory{keeper: k, dir: k.servers.Dir(source), called: source.Name, common: true}, source: source, mounts: k.servers}
 	if h.Driver == sandbox.StorageCeph {
 		s.limit = limitCeph

@@ -2,8 +2,7 @@ package remote
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -73,7 +72,7 @@ func (im *Images) Make(ctx context.Context, id string, size int64) error {
 			return err
 		}
 		_, err = run(ctx, "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", device)
-		if _, gone := run(ctx, "rbd", "unmap", device); err == nil {
+		if gone := unmap(ctx, device); err == nil {
 			err = gone
 		}
 		if err == nil {
@@ -85,8 +84,8 @@ func (im *Images) Make(ctx context.Context, id string, size int64) error {
 
 // attach returns the device of an image, of which this machine has the lock then.
 func (i *image) attach(ctx context.Context, name string) (string, error) {
-	if device, err := i.device(ctx, name); err != nil || device != "" {
-		return device, err
+	if device := deviceOf(i.pool, name); device != "" {
+		return device, nil
 	}
 	out, err := i.run(ctx, "map", "--options", "noudev,exclusive", "--", i.name(name))
 	if err != nil {
@@ -95,22 +94,19 @@ func (i *image) attach(ctx context.Context, name string) (string, error) {
 	return strings.TrimSpace(out), nil
 }
 
-// device returns where an image is on this machine; empty for nowhere.
-func (i *image) device(ctx context.Context, name string) (string, error) {
-	out, err := run(ctx, "rbd", "device", "list", "--format", "json")
-	if err != nil {
-		return "", err
-	}
-	var list []struct{ Pool, Name, Device string }
-	if err := json.Unmarshal([]byte(out), &list); err != nil {
-		return "", fmt.Errorf("read the list of Ceph's devices: %w", err)
-	}
-	for _, d := range list {
-		if d.Pool == i.pool && d.Name == name {
-			return d.Device, nil
+// deviceOf returns where an image is on this machine, by the kernel's list; empty for nowhere.
+func deviceOf(pool, name string) string {
+	devices, _ := filepath.Glob("/sys/bus/rbd/devices/*") // fails for a bad pattern alone
+	for _, dir := range devices {
+		has := func(file, value string) bool {
+			text, err := os.ReadFile(filepath.Join(dir, file)) //nolint:gosec // the kernel's
+			return err == nil && strings.TrimSpace(string(text)) == value
+		}
+		if has("name", name) && has("pool", pool) {
+			return "/dev/rbd" + filepath.Base(dir)
 		}
 	}
-	return "", nil
+	return ""
 }
 
 // Open mounts an image, and runs do.
@@ -140,12 +136,23 @@ func (im *Images) close(id string) func(context.Context, *place) error {
 		if err := p.unmount(ctx); err != nil {
 			return sandbox.Conflictf("its files are in use on this machine: %v", err)
 		}
-		device, err := im.source.image.device(ctx, id)
-		if err == nil && device != "" {
-			_, err = run(ctx, "rbd", "unmap", device)
-		}
-		return err
+		return Detach(ctx, im.source.image.pool, id)
 	}
+}
+
+// Detach gives up the device of an image that is not mounted, and with it the lock that keeps other machines from it.
+func Detach(ctx context.Context, pool, id string) error {
+	device := deviceOf(pool, id)
+	if device == "" {
+		return nil
+	}
+	return unmap(ctx, device)
+}
+
+// unmap does not wait for udev, which would be for ever where there is none.
+func unmap(ctx context.Context, device string) error {
+	_, err := run(ctx, "rbd", "unmap", "--conf", "/dev/null", "--options", "noudev", device)
+	return err
 }
 
 // Remove deletes an image, or keeps it under another name.
@@ -174,6 +181,9 @@ func (im *Images) Remove(ctx context.Context, id, keptAs string) error {
 func (im *Images) Resize(ctx context.Context, id string, size int64) error {
 	return im.within(ctx, id, func(ctx context.Context, p *place) error {
 		i := im.source.image
+		if err := im.close(id)(ctx, p); err != nil { // the kernel gives its lock to nobody, not even to rbd
+			return err
+		}
 		if _, err := i.run(ctx, "resize", "--no-progress", "--size", strconv.FormatInt(size>>20, 10)+"M", "--", i.name(id)); err != nil {
 			if strings.Contains(err.Error(), "allow-shrink") {
 				return sandbox.Invalidf("size of %s: it has more, and cannot shrink", sandbox.ShowBytes(size))

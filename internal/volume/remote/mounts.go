@@ -167,13 +167,27 @@ func (p *place) mount(ctx context.Context, s *Source, what string) error {
 	if err := os.MkdirAll(p.dir, 0o700); err != nil {
 		return fmt.Errorf("make a place to mount at: %w", err)
 	}
-	if _, err := run(ctx, "mount", s.mountArgs(what, p.dir)...); err != nil {
+	command := s.mountCommand(what, p.dir)
+	if _, err = run(ctx, command[0], command[1:]...); err == nil {
+		err = p.answers()
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		return sandbox.Conflictf("%s cannot be mounted: %v", s.Name, err)
 	}
 	return unix.Mount("", p.dir, "", unix.MS_PRIVATE, "") // copies elsewhere would keep it in use
+}
+
+// answers refuses a new mount whose client has gone into the background and given up there.
+func (p *place) answers() error {
+	_, silent := os.Stat(p.dir)
+	there, err := isMounted(p.dir)
+	if err == nil && (silent != nil || !there) {
+		return errors.New("its client has given up: see that the server runs and has it; the client's log is below /var/log")
+	}
+	return err
 }
 
 // isMounted asks the table of mounts, and not the file system, which may not answer.

@@ -22,13 +22,16 @@ func TestSources(t *testing.T) {
 	if err := os.WriteFile(key, []byte("none\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	const gluster = " --volfile-id=/gv0 --fuse-mountopts=nosuid,nodev --log-level=WARNING --attribute-timeout=0 --entry-timeout=0" +
+		" --xlator-option=*-cache.pass-through=on --xlator-option=*-ahead.pass-through=on --xlator-option=*-open-behind.pass-through=on" +
+		" --xlator-option=*-quick-read.max-file-size=0 --xlator-option=*-write-behind.flush-behind=off -- AT"
 	for _, tt := range []struct{ class, want string }{
-		{"a nfs server=nfs path=/export", "-t nfs -o nosuid,nodev,hard,retry=0 -- nfs:/export AT"},
-		{"a nfs server=fd00::1 path=/a version=4.2 options=nconnect=4,noac", "-t nfs -o nosuid,nodev,hard,retry=0,vers=4.2,nconnect=4,noac -- [fd00::1]:/a AT"},
-		{"a gluster servers=one volume=gv0", "-t glusterfs -o nosuid,nodev,log-level=WARNING -- one:/gv0 AT"},
-		{"a gluster servers=one,two,three volume=gv0", "-t glusterfs -o nosuid,nodev,log-level=WARNING,backup-volfile-servers=two:three -- one:/gv0 AT"},
-		{"a ceph monitors=10.0.0.1,fd00::2 user=x secret=ceph.key", "-t ceph -o nosuid,nodev,name=x,secretfile=KEY -- 10.0.0.1,[fd00::2]:/ AT"},
-		{"a ceph monitors=m:6789 user=x secret=ceph.key filesystem=main path=/v", "-t ceph -o nosuid,nodev,name=x,secretfile=KEY,mds_namespace=main -- m:6789:/v AT"},
+		{"a nfs server=nfs path=/export", "mount -t nfs -o nosuid,nodev,hard,retry=0 -- nfs:/export AT"},
+		{"a nfs server=fd00::1 path=/a version=4.2 options=nconnect=4,noac", "mount -t nfs -o nosuid,nodev,hard,retry=0,vers=4.2,nconnect=4,noac -- [fd00::1]:/a AT"},
+		{"a gluster servers=one volume=gv0", "glusterfs --volfile-server=one" + gluster},
+		{"a gluster servers=one,two,three volume=gv0", "glusterfs --volfile-server=one --volfile-server=two --volfile-server=three" + gluster},
+		{"a ceph monitors=10.0.0.1,fd00::2 user=x secret=ceph.key", "mount -t ceph -o nosuid,nodev,name=x,secretfile=KEY -- 10.0.0.1,[fd00::2]:/ AT"},
+		{"a ceph monitors=m:6789 user=x secret=ceph.key filesystem=main path=/v", "mount -t ceph -o nosuid,nodev,name=x,secretfile=KEY,mds_namespace=main -- m:6789:/v AT"},
 	} {
 		class, err := sandbox.ParseStorageClass(tt.class)
 		if err != nil {
@@ -38,7 +41,7 @@ func TestSources(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := strings.ReplaceAll(strings.Join(s.mountArgs("", "AT"), " "), key, "KEY")
+		got := strings.ReplaceAll(strings.Join(s.mountCommand("", "AT"), " "), key, "KEY")
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s: %s", tt.class, diff)
 		}

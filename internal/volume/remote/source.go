@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -18,6 +19,8 @@ type Source struct {
 	Options    []string
 	// Name is what people call it.
 	Name string
+	// sharing are the options by which machines see each other's changes at once.
+	sharing []string
 	// image is what Ceph's program is told before it can be mounted.
 	image *image
 }
@@ -67,9 +70,19 @@ func (s *Source) id() string {
 	return s.Kind + "-" + hex.EncodeToString(sum[:8])
 }
 
-// mountArgs are mount's arguments.
-func (s *Source) mountArgs(what, at string) []string {
-	return []string{"-t", s.Kind, "-o", strings.Join(s.Options, ","), "--", cmp.Or(what, s.What), at}
+// Shared returns the source for files that several machines change at the same time. Where that takes slower options, it is mounted a second time.
+func (s *Source) Shared() *Source {
+	shared := *s
+	shared.Options = slices.Concat(s.Options, s.sharing)
+	return &shared
+}
+
+// mountCommand is the program that mounts it, and its arguments.
+func (s *Source) mountCommand(what, at string) []string {
+	if s.Kind == "glusterfs" {
+		return slices.Concat([]string{s.Kind}, s.Options, []string{"--", at})
+	}
+	return []string{"mount", "-t", s.Kind, "-o", strings.Join(s.Options, ","), "--", cmp.Or(what, s.What), at}
 }
 
 func inBrackets(host string) string {
