@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -133,4 +134,23 @@ func Contended(dir string, rounds int) error {
 	raw, err := os.ReadFile(filepath.Join(dir, "lines")) //nolint:gosec // as above
 	lines := rounds * len(lockings())
 	return errors.Join(append(errs, err, want("lines", strings.Count(string(raw), line), lines), want("bytes of all lines", len(raw), lines*len(line)))...)
+}
+
+// Meet has two programs, of the sides 0 and 1, count in turn in a file that both have mapped and neither flushes, as SQLite's are in WAL mode.
+func Meet(dir string, side int) error {
+	const last = 10
+	f, err := os.OpenFile(filepath.Join(dir, "mapped"), os.O_CREATE|os.O_RDWR, 0o644) //nolint:gosec // as above
+	if err != nil {
+		return err
+	}
+	m, err := unix.Mmap(int(f.Fd()), 0, 1, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err := errors.Join(err, f.Truncate(1), f.Close()); err != nil {
+		return err
+	}
+	for end := time.Now().Add(time.Minute); m[0] < last && time.Now().Before(end); <-time.After(time.Millisecond) {
+		if n := m[0]; n < last && int(n%2) == side {
+			m[0] = n + 1
+		}
+	}
+	return errors.Join(want("what both have counted", m[0], last), unix.Munmap(m))
 }

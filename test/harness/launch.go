@@ -7,12 +7,17 @@ import (
 	"testing"
 )
 
-// Tree is a TinyTree with programs in /bin, which are the directories of commands.
+// Tree is a TinyTree with programs in /bin, which are the directories of commands, or the absolute paths of built ones.
 func Tree(tb testing.TB, programs ...string) string {
 	tb.Helper()
 	tree := TinyTree(tb)
 	for _, dir := range programs {
-		build(tb, dir, filepath.Join(tree, "bin", filepath.Base(dir)))
+		to := filepath.Join(tree, "bin", filepath.Base(dir))
+		if !filepath.IsAbs(dir) {
+			build(tb, dir, to)
+		} else if err := command("cp", dir, to); err != nil {
+			tb.Fatal(err)
+		}
 	}
 	return tree
 }

@@ -2,13 +2,10 @@ package hosts_test
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/test/harness"
@@ -21,7 +18,7 @@ func TestClusterBucket(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{workloadDir}, Flags: hasty(
 		"--snapshot-replicas", "1", "--s3-endpoint", "http://"+at, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret",
 	)})
-	backend := serveBucket(t, c, at)
+	backend := c.ServeBucket(at)
 
 	victim := c.Nodes[0]
 	s := sandboxOn(t, c, victim)
@@ -43,24 +40,6 @@ func TestClusterBucket(t *testing.T) {
 	}
 	checkWork(t, c, c.Server, s.ID)
 	c.Wait("the bucket to be empty of what nobody needs", func(context.Context) bool { return checkpointsIn(t, backend) == 0 })
-}
-
-// serveBucket has another machine of the lab serve the bucket "kept".
-func serveBucket(t *testing.T, c *harness.Cluster, at string) gofakes3.Backend {
-	t.Helper()
-	backend := s3mem.New()
-	if err := backend.CreateBucket("kept"); err != nil {
-		t.Fatal(err)
-	}
-	l, err := c.Lab.Machine("s3").Listen(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
-	srv := &http.Server{Handler: gofakes3.New(backend, gofakes3.WithLogger(gofakes3.DiscardLog())).Server(), ReadHeaderTimeout: time.Minute}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }()
-	t.Cleanup(func() { _ = srv.Close(); <-served })
-	return backend
 }
 
 // checkpointsIn counts the objects of checkpoints in the bucket.

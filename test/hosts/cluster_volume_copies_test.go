@@ -14,7 +14,7 @@ import (
 func TestClusterVolumeCopies(t *testing.T) {
 	const at = "10.99.0.13:9000" // of the machine that is added fourth
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Flags: hasty("--s3-endpoint", "http://"+at, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret")})
-	serveBucket(t, c, at)
+	c.ServeBucket(at)
 	run := func(want string, args ...string) string {
 		t.Helper()
 		out, code := c.Server.CLI(t.Context(), args...)

@@ -1,0 +1,27 @@
+package harness
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+// ServeBucket has another machine of the lab serve the bucket "kept".
+func (c *Cluster) ServeBucket(at string) gofakes3.Backend {
+	c.tb.Helper()
+	backend := s3mem.New()
+	if err := backend.CreateBucket("kept"); err != nil {
+		c.tb.Fatal(err)
+	}
+	l, err := c.Lab.Machine("s3").Listen(c.tb.Context(), at)
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	srv := &http.Server{Handler: gofakes3.New(backend, gofakes3.WithLogger(gofakes3.DiscardLog())).Server(), ReadHeaderTimeout: time.Minute}
+	served := make(chan error, 1)
+	go func() { served <- srv.Serve(l) }()
+	c.tb.Cleanup(func() { _ = srv.Close(); <-served })
+	return backend
+}

@@ -1,0 +1,100 @@
+// Package volumes_test holds each storage driver to the same promises, from sandboxes on two machines. test/servers runs it against storage servers.
+package volumes_test
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/internal/reach"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// cluster is two machines that run sandboxes; the first is the server too.
+type cluster struct {
+	*harness.Cluster
+	one, two *harness.Machine
+	conn     *reach.Conn
+}
+
+// newCluster starts one whose sandboxes have the program fstest, which is given as harness.Tree takes it.
+func newCluster(t *testing.T, fstest string, flags ...string) *cluster {
+	t.Helper()
+	flags = append(flags, "--pool-min", "0", "--pool-max", "0", "--parked-sentries", "0", "--sandbox-memory", "256MiB", "--reserved-memory", "256MiB", "--reserved-disk", "16MiB")
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{fstest}, Flags: flags})
+	conn := reach.NewLocal(filepath.Join(c.Server.DataDir(), "cloister.sock"), "")
+	t.Cleanup(conn.Close)
+	return &cluster{Cluster: c, one: c.Server, two: c.Nodes[0], conn: conn}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// class makes a storage class that is written as in the settings, and returns its name.
+func (c *cluster) class(t *testing.T, text string) string {
+	t.Helper()
+	class, err := sandbox.ParseStorageClass(text)
+	must(t, err)
+	_, err = c.conn.API.CreateStorageClass(t.Context(), client.StorageClass{Name: class.Name, Driver: string(class.Driver), Parameters: class.Parameters})
+	must(t, err)
+	return class.Name
+}
+
+// volume makes one, and returns the name that it gave it.
+func (c *cluster) volume(t *testing.T, v client.CreateVolume) string {
+	t.Helper()
+	v.Name = "test-" + string(sandbox.NewVolumeID())
+	_, err := c.conn.API.CreateVolume(t.Context(), v)
+	must(t, err)
+	return v.Name
+}
+
+// box is a sandbox with a volume at /data.
+type box struct {
+	*reach.Guest
+	t   *testing.T
+	api *client.Client
+}
+
+// mounting asks for a sandbox with a volume on a machine; nil is any.
+func mounting(volume string, on *harness.Machine) client.CreateSandbox {
+	ask := client.CreateSandbox{TimeoutSeconds: 3600, Volumes: []client.VolumeMount{{Volume: volume, Path: "/data"}}}
+	if on != nil {
+		ask.Metadata = map[string]string{"cloister.dev/node-selector": "cloister.dev/hostname=" + on.Name}
+	}
+	return ask
+}
+
+func (c *cluster) mount(t *testing.T, volume string, on *harness.Machine) box {
+	t.Helper()
+	s, err := c.conn.API.CreateSandbox(t.Context(), mounting(volume, on))
+	must(t, err)
+	g, err := c.conn.Guest(t.Context(), s.ID, "root")
+	must(t, err)
+	return box{g, t, c.conn.API}
+}
+
+// run wants a script to succeed.
+func (b box) run(script string) {
+	b.t.Helper()
+	b.t.Log(script)
+	if err := b.Command(b.t.Context(), "/bin/bash", "-ec", script); err != nil {
+		b.t.Errorf("%s: %v", script, err)
+	}
+}
+
+// reads wants a file to have a text.
+func (b box) reads(path, text string) {
+	b.t.Helper()
+	b.run(`mapfile -t lines < ` + path + `; echo "it has: ${lines[*]}"; [ "${lines[*]}" = "` + text + `" ]`)
+}
+
+func (b box) kill() {
+	b.t.Helper()
+	must(b.t, b.api.KillSandbox(b.t.Context(), b.Sandbox.ID))
+}

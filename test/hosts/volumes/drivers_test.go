@@ -1,0 +1,54 @@
+package volumes_test
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+func shell(t *testing.T, script string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+}
+
+// TestDrivers tries those that need no storage server.
+func TestDrivers(t *testing.T) {
+	harness.NeedRoot(t)
+	const bucket = "10.99.0.12:9000" // of the machine that is added third
+	large, little, failing := t.TempDir(), t.TempDir(), newDisk(t)
+	must(t, unix.Mount("small", little, "tmpfs", 0, fmt.Sprint("size=", small+4<<20))) // a probe fits
+	t.Cleanup(func() { must(t, unix.Unmount(little, unix.MNT_DETACH)) })
+	plugins, err := filepath.Abs("testdata")
+	must(t, err)
+	c := newCluster(t, "../../fstest", "--storage-dirs", filepath.Dir(large), "--storage-plugins", plugins,
+		"--s3-endpoint", "http://"+bucket, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret")
+	c.ServeBucket(bucket)
+	for _, class := range []string{"local", c.class(t, "bucket bucket")} {
+		t.Run(class, func(t *testing.T) {
+			c.likeADisk(t, class, nil, nil)
+			c.shared(t, class, nil, nil)
+			c.full(t, class, small, "fill")
+		})
+	}
+	t.Run("exec", func(t *testing.T) {
+		class := c.class(t, "exec exec plugin=directories root="+large)
+		c.likeADisk(t, class, c.one, c.two)
+		c.shared(t, class, nil, nil)
+		c.full(t, c.class(t, "small-exec exec plugin=directories root="+little), 0, "fill")
+	})
+	t.Run("loss of power", func(t *testing.T) { c.losePower(t, failing) })
+	t.Run("path", func(t *testing.T) {
+		class := c.class(t, "path path dir="+large)
+		c.likeADisk(t, class, c.one, c.two)
+		c.shared(t, class, c.one, c.two)
+		c.full(t, c.class(t, "small-path path dir="+little), 0, "fill")
+	})
+	c.fenced(t, c.class(t, "fenced-path path dir="+large), c.class(t, "fenced-exec exec plugin=directories root="+large))
+}

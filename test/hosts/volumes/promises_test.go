@@ -1,0 +1,124 @@
+package volumes_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// likeADisk runs the checks of fstest on one machine, and finds files on the next, and on the first again.
+func (c *cluster) likeADisk(t *testing.T, class string, first, next *harness.Machine) {
+	t.Helper()
+	t.Run("like a disk", func(t *testing.T) {
+		v := c.volume(t, client.CreateVolume{Class: class})
+		b := c.mount(t, v, first)
+		b.run("fstest check /data")
+		b.run("echo one > /data/notes; [ ! -e /data/later ]")
+		_, err := b.api.PauseSandbox(t.Context(), b.Sandbox.ID, "")
+		must(t, err)
+		_, err = b.api.ResumeSandbox(t.Context(), b.Sandbox.ID, client.ResumeSandbox{})
+		must(t, err)
+		b.run("echo two >> /data/notes")
+		b.kill()
+		b = c.mount(t, v, next)
+		b.run("echo three >> /data/notes; echo new > /data/later")
+		b.kill()
+		b = c.mount(t, v, first)
+		b.reads("/data/notes", "one two three")
+		b.reads("/data/later", "new")
+		b.kill()
+		must(t, b.api.RemoveVolume(t.Context(), v))
+	})
+}
+
+// shared has two sandboxes lock, count and append at the same time, and see each other's changes at once.
+func (c *cluster) shared(t *testing.T, class string, here, there *harness.Machine) {
+	t.Helper()
+	t.Run("shared", func(t *testing.T) {
+		v := c.volume(t, client.CreateVolume{Class: class, Shared: true})
+		a, b := c.mount(t, v, here), c.mount(t, v, there)
+		var both sync.WaitGroup
+		both.Go(func() { a.run("fstest contend /data 50") })
+		b.run("fstest contend /data 50")
+		both.Wait()
+		a.run("fstest contended /data 100")
+		if here == there { // memory is shared within one machine
+			both.Go(func() { a.run("fstest meet /data 0") })
+			b.run("fstest meet /data 1")
+			both.Wait()
+		}
+		b.run("[ ! -e /data/notes ]")
+		a.run("echo one > /data/notes")
+		b.reads("/data/notes", "one")
+		a.run("echo longer > /data/notes")
+		b.reads("/data/notes", "longer")
+		a.run("echo renamed > /data/new; mv /data/new /data/notes")
+		b.reads("/data/notes", "renamed")
+		a.run("rm /data/notes")
+		b.run("[ ! -e /data/notes ]")
+		a.kill()
+		b.kill()
+		must(t, b.api.RemoveVolume(t.Context(), v))
+	})
+}
+
+// small is the size of volumes and file systems that tests fill.
+const small = 16 << 20
+
+// full fills a volume by a command of fstest. One with a size then gets more room; without one, its class has little.
+func (c *cluster) full(t *testing.T, class string, size int64, command string) {
+	t.Helper()
+	t.Run("full", func(t *testing.T) {
+		v := c.volume(t, client.CreateVolume{Class: class, SizeBytes: size})
+		b := c.mount(t, v, nil)
+		b.run("fstest " + command + " /data")
+		b.kill()
+		if size > 0 {
+			_, err := b.api.ResizeVolume(t.Context(), v, 4*size)
+			must(t, err)
+			b = c.mount(t, v, nil)
+			b.run(fmt.Sprintf("head -c %d /dev/zero > /data/more; sync /data/more", size+2<<20))
+			b.kill()
+		}
+		must(t, b.api.RemoveVolume(t.Context(), v))
+	})
+}
+
+// fenced has the second machine die with paused sandboxes, and return when their volumes are mounted on the first. It is no member afterwards.
+func (c *cluster) fenced(t *testing.T, classes ...string) {
+	t.Helper()
+	t.Run("a dead node returns", func(t *testing.T) {
+		api, paused := c.conn.API, map[string]string{}
+		for _, class := range classes {
+			v := c.volume(t, client.CreateVolume{Class: class})
+			b := c.mount(t, v, c.two)
+			b.run("echo before > /data/notes; sync /data/notes")
+			_, err := api.PauseSandbox(t.Context(), b.Sandbox.ID, "")
+			must(t, err)
+			paused[v] = b.Sandbox.ID
+		}
+		c.two.Kill()
+		for v := range paused {
+			if _, err := api.CreateSandbox(t.Context(), mounting(v, c.one)); err == nil {
+				t.Error("the volume of a silent node went to another one")
+			}
+		}
+		c.Wait("the removal of the node", func(ctx context.Context) bool { return api.RemoveNode(ctx, c.two.Name, true) == nil })
+		for v := range paused {
+			c.mount(t, v, c.one).reads("/data/notes", "before")
+		}
+		c.Lab.Isolate(c.two) // so that no server tells it
+		c.two.Again()
+		for _, id := range paused {
+			_, err := c.two.Client().ResumeSandbox(t.Context(), id, client.ResumeSandbox{})
+			if err == nil || !strings.Contains(err.Error(), "went to node") {
+				t.Errorf("resume on the node that had the volume: %v; want it said where that went", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,92 @@
+//go:build servers
+
+package volumes_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// These tests run in the systems of test/servers alone, whose network they change.
+
+// withServers returns a cluster whose machines each have a link of their own to the servers at 10.97.0.1.
+func withServers(t *testing.T) *cluster {
+	t.Helper()
+	c := newCluster(t, "/usr/bin/fstest", "--storage-secrets", "/secrets")
+	for i, m := range []*harness.Machine{c.one, c.two} {
+		shell(t, fmt.Sprintf(`ip link add %[1]s up type veth peer name storage netns %[2]d; ip addr add 10.97.%[3]d.1/24 dev %[1]s
+			nsenter -n -t %[2]d sh -ec 'ip link set storage up; ip addr add 10.97.%[3]d.2/24 dev storage; ip route add 10.97.0.1 via 10.97.%[3]d.1'`, m.Name, m.PID(), i+1))
+	}
+	return c
+}
+
+func TestNFS(t *testing.T) {
+	c := withServers(t)
+	class := c.class(t, "large nfs server=10.97.0.1 path=/large")
+	c.shared(t, class, c.one, c.two)
+	c.full(t, c.class(t, "small nfs server=10.97.0.1 path=/small version=4.2 options=nconnect=2"), 0, "overflow")
+	c.likeADisk(t, class, c.one, c.two)
+	t.Run("server away", func(t *testing.T) {
+		v := c.volume(t, client.CreateVolume{Class: class, Shared: true})
+		b := c.mount(t, v, c.one)
+		shell(t, "ip link set "+c.one.Name+" down")
+		written := make(chan struct{})
+		go func() { defer close(written); b.run("echo waited > /data/notes; sync /data/notes") }()
+		for range 2 {
+			if _, err := b.api.CreateSandbox(t.Context(), mounting(v, c.one)); err == nil || !strings.Contains(err.Error(), "10.97.0.1:/large") {
+				t.Errorf("a create without the server: %v; want an error that names it", err)
+			}
+		}
+		shell(t, "ip link set "+c.one.Name+" up")
+		<-written
+		b.reads("/data/notes", "waited")
+		b.kill()
+		c.Wait("a create once the server is back", func(ctx context.Context) bool {
+			s, err := b.api.CreateSandbox(ctx, mounting(v, c.one))
+			return err == nil && b.api.KillSandbox(ctx, s.ID) == nil
+		})
+	})
+	c.fenced(t, class)
+}
+
+func TestGluster(t *testing.T) {
+	c := withServers(t)
+	none := client.StorageClass{Name: "none", Driver: "gluster", Parameters: map[string]string{"servers": "storage", "volume": "none"}}
+	if _, err := c.conn.API.CreateStorageClass(t.Context(), none); err == nil || !strings.Contains(err.Error(), "storage:/none cannot be mounted") {
+		t.Errorf("a class on a volume that the server lacks: %v", err)
+	}
+	class := c.class(t, "large gluster servers=storage volume=large")
+	c.shared(t, class, c.one, c.two)
+	c.full(t, c.class(t, "small gluster servers=storage volume=small"), 0, "overflow")
+	c.likeADisk(t, class, c.one, c.two)
+	c.fenced(t, class)
+}
+
+func TestCeph(t *testing.T) {
+	t.Cleanup(func() {
+		if left, err := os.ReadDir("/sys/bus/rbd/devices"); err != nil || len(left) > 0 {
+			t.Errorf("block devices of purged machines: %v, %v", left, err)
+		}
+	})
+	c := withServers(t)
+	t.Run("RBD", func(t *testing.T) {
+		class := c.class(t, "disks ceph monitors=10.97.0.1 user=disks secret=disks pool=disks")
+		c.full(t, class, small, "fill")
+		c.shared(t, class, nil, nil)
+		c.likeADisk(t, class, c.one, c.two)
+		c.volume(t, client.CreateVolume{Class: class, SizeBytes: small}) // is there when the machines are purged
+	})
+	t.Run("CephFS", func(t *testing.T) {
+		class := c.class(t, "files ceph monitors=10.97.0.1 user=files secret=files filesystem=files")
+		c.shared(t, class, c.one, c.two)
+		c.full(t, class, small, "overflow")
+		c.likeADisk(t, class, c.one, c.two)
+		c.fenced(t, class)
+	})
+}
