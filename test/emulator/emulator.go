@@ -27,6 +27,11 @@ import (
 type Machine struct {
 	hardware
 
+	// Network is the path of a network namespace that the machine reaches as 10.0.2.15/24 through 10.0.2.2. Empty: it has no network.
+	Network string
+	// Paced has one processor, and a clock that counts its instructions: timeouts inside hold however busy this machine is.
+	Paced bool
+
 	dir    string
 	kernel boot.Kernel
 }
@@ -110,12 +115,17 @@ func (m *Machine) Boot(tb testing.TB, patience time.Duration) error {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, m.qemu, slices.Concat(m.args(m.File("console"), m.File("results")), []string{ //nolint:gosec // the emulator
-		"-accel", "tcg,thread=multi,tb-size=512", "-smp", "2", "-m", "2048", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
+	processors, parameters := m.processors()
+	args := slices.Concat([]string{m.qemu}, m.args(m.File("console"), m.File("results")), processors, []string{
+		"-m", "2048", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", m.kernel.Image, "-initrd", m.File("start.cpio.gz"),
-		"-append", "console=" + m.console + " quiet panic=-1 mitigations=off results=" + m.results, // the last one is for init
+		"-append", "console=" + m.console + parameters + " quiet panic=-1 mitigations=off results=" + m.results, // the last one is for init
 		"-drive", "file=" + m.File("disk") + ",if=virtio,format=raw,cache=unsafe,discard=unmap",
-	})...)
+	})
+	if m.Network != "" {
+		args = slices.Concat([]string{"nsenter", "--net=" + m.Network}, args, []string{"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile="})
+	}
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the emulator
 	var says bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &says, &says
 	begin := time.Now()
@@ -125,6 +135,19 @@ func (m *Machine) Boot(tb testing.TB, patience time.Duration) error {
 		return nil
 	}
 	return fmt.Errorf("machine: %w: %w: %s", cmp.Or(ctx.Err(), errStopped), err, says.Bytes())
+}
+
+// processors returns QEMU's arguments for them, and the kernel's parameters.
+func (m *Machine) processors() (args []string, parameters string) {
+	if !m.Paced {
+		return []string{"-accel", "tcg,thread=multi,tb-size=512", "-smp", "2"}, ""
+	}
+	// Programs at the same addresses are translated once; string instructions are emulated a byte at a time.
+	args, parameters = []string{"-accel", "tcg,tb-size=1024", "-icount", "shift=0"}, " norandmaps init_on_alloc=0"
+	if m.arch == "amd64" {
+		return append(args, "-cpu", "max,-erms,-fsrm,-la57,-smap,-pku"), parameters + " clearcpuid=rep_good"
+	}
+	return args, parameters
 }
 
 var errStopped = errors.New("it stopped by itself")

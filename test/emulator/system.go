@@ -1,6 +1,8 @@
 package emulator
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,4 +41,27 @@ func System(tb testing.TB, root string, packages ...string) {
 			Output(tb, work, "sh", "-c", `dpkg-deb --fsys-tarfile "$0" | tar -x --keep-directory-symlink -C "$1"`, filepath.Join(archives, f[1]), root)
 		}
 	}
+}
+
+// LinkedSystem returns a directory as System makes it, for packages that take long to unpack. Its files are hard links into the user's cache:
+// add and replace files there, and write to none that it came with.
+func LinkedSystem(tb testing.TB, packages ...string) string {
+	tb.Helper()
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	systems := MakeDir(tb, filepath.Join(cache, "cloister", "systems"))
+	work, err := os.MkdirTemp(systems, ".used-") //nolint:usetesting // on the disk of the cache
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _ = os.RemoveAll(work) }) // it is nobody's
+	root, unpacked := filepath.Join(work, "root"), filepath.Join(systems, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, packages))))
+	if _, err := os.Stat(unpacked); err != nil {
+		System(tb, root, packages...)
+		Output(tb, work, "mv", "-T", root, unpacked)
+	}
+	Output(tb, work, "cp", "-al", unpacked, root)
+	return root
 }

@@ -1,3 +1,3 @@
-// Package servers_test tries the storage drivers with the servers that they are for, out of Debian's packages, in machines whose kernel has their clients.
-// They are made with the tag emulated alone: `make servers`.
+// Package servers_test starts storage servers out of Debian's packages, and runs the tests of test/hosts/volumes against them, in emulated machines
+// where they need a client in the kernel. They are made with the tag emulated alone: `make servers`.
 package servers_test

@@ -3,6 +3,10 @@
 package servers_test
 
 import (
+	"bufio"
+	"errors"
+	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,53 +18,119 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// patience is for a machine, which takes a minute or two where nothing else runs.
-const patience = 20 * time.Minute
+// patience is for a machine, which takes some minutes where nothing else runs.
+const patience = 50 * time.Minute
 
-func TestNFS(t *testing.T) { try(t, "nfs", "nfs-kernel-server", "nfs-common") }
+const (
+	packages = `base-files bash coreutils mount util-linux kmod e2fsprogs iproute2 netbase grep sed mawk libc-bin nftables
+		ceph-mon ceph-osd ceph-mds ceph-common glusterfs-server nfs-kernel-server`
+	// modules are what a lab and its daemons need of a kernel.
+	modules = "virtio_net bridge nft_meta_bridge veth tun nft_chain_nat nft_nat nft_masq nft_ct nft_hash nft_limit nft_connlimit nft_reject_inet nft_fib_inet"
+)
 
 // TestGluster needs no machine: its client is a program, and every kernel has what that needs.
 func TestGluster(t *testing.T) {
-	m := prepare(t, "gluster", "glusterfs-server", "glusterfs-client")
-	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "chroot", m.Root(), "/inside") //nolint:gosec // our own script
-	said, err := cmd.CombinedOutput()
+	said, err := contained(t, prepare(t), "/scripts/gluster && "+suite(t)).CombinedOutput()
 	check(t, string(said), err)
 }
 
-// try boots a machine with packages, has the script of testdata start servers, and runs the tests of the drivers there.
-func try(t *testing.T, script string, packages ...string) {
+// TestNFS has server and clients in one machine, since both are parts of its kernel.
+func TestNFS(t *testing.T) {
+	root := prepare(t)
+	boot(t, machine(t, "nfsd", "nfsv4"), root, "/scripts/nfs && "+suite(t))
+}
+
+// TestCeph runs the servers here, and emulates their clients alone.
+func TestCeph(t *testing.T) {
+	root := prepare(t)
+	m := machine(t, "cbc", "ceph", "rbd")
+	m.Network = serve(t, root, "/scripts/ceph")
+	boot(t, m, root, "/scripts/uplink && "+suite(t))
+}
+
+// suite is the command that runs the test of the same name there, with the subtests that -run asks for.
+func suite(t *testing.T) string {
 	t.Helper()
-	m := prepare(t, script, packages...)
-	emulator.Output(t, "testdata", "install", "-m", "755", "init", filepath.Join(m.Root(), "init"))
-	said, err := m.Boot(t, "/init", "5G", patience)
-	check(t, said, err)
+	_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
+	return fmt.Sprintf("/scripts/suite '^%s$/%s'", t.Name(), subtests)
+}
+
+// prepare returns a system with servers, clients, our programs, and testdata as /scripts.
+func prepare(t *testing.T) string {
+	t.Helper()
+	harness.NeedRoot(t)
+	root := emulator.LinkedSystem(t, strings.Fields(packages)...)
+	bin := filepath.Join(root, "usr", "bin")
+	emulator.Output(t, ".", "cp", "-r", "testdata", filepath.Join(root, "scripts"))
+	emulator.Output(t, ".", "cp", harness.Binary(t), filepath.Join(bin, "cloister"))
+	emulator.Output(t, root, "sh", "-c", "rm -rf var/run && ln -s ../run var/run")
+	emulator.Output(t, bin, "ln", "-sf", "bash", "sh")
+	emulator.Output(t, bin, "ln", "-sf", "mawk", "awk")
+	emulator.Output(t, harness.Root(), "go", "build", "-ldflags=-s -w", "-o", filepath.Join(bin, "fstest"), "./test/fstest")
+	emulator.Output(t, harness.Root(), "go", "test", "-c", "-vet=off", "-tags=servers", "-ldflags=-s -w", "-o", filepath.Join(bin, "volumes.test"), "./test/hosts/volumes")
+	put(t, root, "etc/passwd", "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n")
+	put(t, root, "etc/group", "root:x:0:\nnogroup:x:65534:\n")
+	put(t, root, "etc/hosts", "127.0.0.1 localhost\n10.97.0.1 storage\n")
+	return root
+}
+
+func put(t *testing.T, root, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(root, name), []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// contained returns a command that runs a script in root, in namespaces of its own. All that it starts ends with it.
+func contained(t *testing.T, root, script string) *exec.Cmd {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "testdata/inside", root, script)
+	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
+	return cmd
+}
+
+// serve has a script start servers, which run until the test ends, and returns the path of their network namespace.
+func serve(t *testing.T, root, script string) string {
+	t.Helper()
+	cmd := contained(t, root, "exec 2>&1; "+script+" && echo serving && sleep infinity")
+	out, err := cmd.StdoutPipe()
+	if err = errors.Join(err, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // it was killed
+	for lines := bufio.NewScanner(out); lines.Scan(); t.Log(lines.Text()) {
+		if lines.Text() == "serving" {
+			return fmt.Sprintf("/proc/%d/ns/net", cmd.Process.Pid)
+		}
+	}
+	t.Fatal("the servers did not start")
+	return ""
+}
+
+func machine(t *testing.T, clients ...string) *emulator.Machine {
+	t.Helper()
+	m := emulator.New(t, append(strings.Fields(modules), clients...)...)
+	m.Paced = true
+	return m
+}
+
+// boot runs a script in a machine that has the files of root.
+func boot(t *testing.T, m *emulator.Machine, root, script string) {
+	t.Helper()
+	put(t, root, "script", "export PATH=/usr/sbin:/usr/bin\n"+script)
+	put(t, root, "suite", "volumes /bin/sh /script\n")
+	m.MakeDisk(t, root, "16G")
+	ended := m.Boot(t, patience)
+	console, _ := os.ReadFile(m.File("console")) // what there is of it
+	said, err := os.ReadFile(m.File("results"))
+	check(t, string(console)+string(said), errors.Join(ended, err))
 }
 
 // check wants all to be proved.
 func check(t *testing.T, said string, err error) {
 	t.Helper()
-	if err != nil || !strings.Contains(strings.ReplaceAll(said, "\r", ""), "\nproved\n") {
-		t.Errorf("%v; the machine said:\n%s", err, said)
-		return
+	t.Log(said)
+	if err != nil || !strings.Contains(said, "--- PASS") || !strings.Contains(said, "\nproved\n") {
+		t.Errorf("not proved: %v", err)
 	}
-	t.Logf("%s", said)
-}
-
-func prepare(t *testing.T, script string, packages ...string) *emulator.Process {
-	t.Helper()
-	harness.NeedRoot(t)
-	m := emulator.NewProcess(t, packages...)
-	bin := filepath.Join(m.Root(), "usr", "bin")
-	emulator.Output(t, "testdata", "install", "-m", "755", script, filepath.Join(bin, "serve"))
-	emulator.Output(t, "testdata", "install", "-m", "755", "inside", m.Root())
-	emulator.Output(t, harness.Root(), "go", "build", "-ldflags=-s -w", "-o", filepath.Join(bin, "fstest"), "./test/fstest")
-	emulator.Output(t, harness.Root(), "go", "test", "-c", "-tags=servers", "-ldflags=-s -w", "-o", filepath.Join(bin, "volume.test"), "./internal/volume")
-	for name, text := range map[string]string{
-		"passwd": "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n", "group": "root:x:0:\nnogroup:x:65534:\n", "hosts": "127.0.0.1 localhost node-a\n",
-	} {
-		if err := os.WriteFile(filepath.Join(m.Root(), "etc", name), []byte(text), 0o644); err != nil { //nolint:gosec // the machine's users read it
-			t.Fatal(err)
-		}
-	}
-	return m
 }
