@@ -22,7 +22,7 @@ func TestSources(t *testing.T) {
 	if err := os.WriteFile(key, []byte("none\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const gluster = " --volfile-id=/gv0 --fuse-mountopts=nosuid,nodev --log-level=WARNING --attribute-timeout=0 --entry-timeout=0" +
+	const gluster = " --volfile-id=/gv0 --fuse-mountopts=nosuid,nodev --log-level=WARNING --attribute-timeout=0 --entry-timeout=0 --auto-invalidation=yes --fopen-keep-cache=off" +
 		" --xlator-option=*-cache.pass-through=on --xlator-option=*-ahead.pass-through=on --xlator-option=*-open-behind.pass-through=on" +
 		" --xlator-option=*-quick-read.max-file-size=0 --xlator-option=*-write-behind.flush-behind=off -- AT"
 	for _, tt := range []struct{ class, want string }{

@@ -146,7 +146,23 @@ func (t *lockTable) answer(c *lisafs.Connection, id lisafs.FDID, r lockRequest) 
 	if r.op == findRegion {
 		return f.findRegion(r)
 	}
-	return "", t.carryOut(f, r)
+	err = t.carryOut(f, r)
+	if err == nil && (r.op == lockRegion || r.op == lockFile) && r.kind != unix.F_UNLCK {
+		t.dropPages(f)
+	}
+	return "", err
+}
+
+// dropPages has the new holder of a lock read what other machines have written under it. The kernel's own clients see to that; FUSE drops its
+// cached pages when the file is opened.
+func (t *lockTable) dropPages(f *lockedFile) {
+	var st unix.Statfs_t
+	if unix.Fstatfs(f.fd, &st) != nil || st.Type != unix.FUSE_SUPER_MAGIC {
+		return
+	}
+	if fd, err := unix.Openat(t.openFiles, strconv.Itoa(f.fd), unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
+		_ = unix.Close(fd) // opened for reading
+	}
 }
 
 func (t *lockTable) carryOut(f *lockedFile, r lockRequest) error {
