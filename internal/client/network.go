@@ -22,6 +22,8 @@ type Network struct {
 	Machines []NetworkMachine `json:"machines,omitempty"`
 	// Openings are ADDRESS:PORT, or ADDRESS:PORT/udp, that its sandboxes reach whatever else is forbidden to them.
 	Openings []string `json:"openings,omitempty"`
+	// Linked are the networks that it was exposed to: their members and its own reach each other.
+	Linked []string `json:"linked,omitempty"`
 }
 
 // NetworkMachine is a node whose processes reach the sandboxes of a network.
@@ -32,7 +34,7 @@ type NetworkMachine struct {
 }
 
 // ChangeExposure is the body of POST /v1/networks/{name}/exposure. Each text is a node by name, id or address, whose processes reach the network's sandboxes, or HOST:PORT
-// of any machine, with /udp after it for a port of UDP, which the sandboxes reach.
+// of any machine, with /udp after it for a port of UDP, which the sandboxes reach, or network/NAME.
 type ChangeExposure struct {
 	Expose []string `json:"expose,omitempty"`
 	Hide   []string `json:"hide,omitempty"`
@@ -54,6 +56,8 @@ type NetworkMember struct {
 	NodeID  string `json:"node_id"`
 	// Silent means that its node does not answer; it runs on where only the daemon there has stopped.
 	Silent bool `json:"silent,omitempty"`
+	// Paused means that it is paused, or a virtual machine that is off: its name leads nowhere.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // CreateNetwork is the body of POST /v1/networks.

@@ -178,7 +178,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.Images = diskimage.New(s.Cluster, diskimage.Config{Records: cfg.VMs, Uploads: s.Catalog, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, Debian: cfg.DebianImage})
-	s.VMs = vms.New(s.Cluster, s.Images, vms.Config{Records: cfg.VMs, Machines: cfg.Machines, Reach: cfg.NodeFiles, KeySecret: keys.machines, SSHAddress: cfg.MachineSSH})
+	s.VMs = vms.New(s.Cluster, s.Images, vms.Config{Records: cfg.VMs, Machines: cfg.Machines, Networks: s.Networks, Reach: cfg.NodeFiles, KeySecret: keys.machines, SSHAddress: cfg.MachineSSH})
 	s.Presence = presence.New(s.Cluster, cfg.Presences)
 	s.Members = member.New(s.Cluster, s.Catalog, s.Presence, member.Config{
 		Keys: cfg.Keys, Members: cfg.Members, Tokens: cfg.Tokens, Authority: cfg.Authority, Gate: cfg.Gate,

@@ -51,7 +51,7 @@ func (d *daemon) buildMachines(ctx context.Context, n *nodeRole, jr *journal.Jou
 		return nil //nolint:nilerr // the node does without, and has said so
 	}
 	cfg.Engines = append(cfg.Engines, engine.Caps{Name: vms.EngineName, Version: tools.Version, Capabilities: []string{string(tools.Accel)}})
-	labels := map[string]string{vms.LabelAccel: string(tools.Accel)}
+	labels := map[string]string{vms.LabelAccel: string(tools.Accel), vms.LabelNetworks: "true"}
 	maps.Copy(labels, cfg.Labels)
 	cfg.Labels = labels
 	return nil

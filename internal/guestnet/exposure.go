@@ -18,6 +18,8 @@ type Exposure struct {
 	// Machines are those whose processes reach members, by their own such address, each with the networks that it reaches.
 	Machines map[netip.Addr][]string
 	Openings []Opening
+	// Linked has for a network the others whose members reach its own.
+	Linked map[string][]string
 }
 
 // Opening is a port of an address outside that members of a network reach, whatever else is forbidden to them.

@@ -105,3 +105,13 @@ func TestRulesAreListed(t *testing.T) {
 		t.Errorf("listed:\n%s", out)
 	}
 }
+
+// TestLinkedNetworks has a link hold for its two networks, and lead no further.
+func TestLinkedNetworks(t *testing.T) {
+	l := newLab(t)
+	m := l.overlay()
+	must(t, m.SetExposure(Exposure{Linked: map[string][]string{":x": {":y"}, ":y": {":x", ":z"}, ":z": {":y"}}}))
+	at := port("10.176.1.2", l.serveGuest(l.joined(m, "a", "10.176.1.2", "x")))
+	l.wantReach(l.joined(m, "b", "10.176.1.3", "y"), at, "10.176.1.3")
+	l.wantNoReach(l.joined(m, "c", "10.176.1.4", "z"), at)
+}

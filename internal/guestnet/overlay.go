@@ -167,6 +167,9 @@ func (f *firewall) placeElements(a netip.Addr, p place) map[*nftables.Set][]nfta
 		s.groups:  {{Key: a.AsSlice(), Val: group}},
 		s.members: {{Key: append(a.AsSlice(), group...)}},
 	}
+	for _, other := range f.rules.exposure.Linked[p.network] {
+		out[s.members] = append(out[s.members], nftables.SetElement{Key: append(a.AsSlice(), groupKey(f.group(other))...)})
+	}
 	if p.guest.IsValid() {
 		out[s.groups] = append(out[s.groups], nftables.SetElement{Key: p.guest.AsSlice(), Val: group})
 		out[s.inward] = []nftables.SetElement{{Key: a.AsSlice(), Val: p.guest.AsSlice()}}

@@ -18,7 +18,7 @@ import (
 const maxExposed = 256
 
 // Exposure is a change of what leads into a network and out of it beside its sandboxes. Each text is a node by name, id or address, whose processes reach the sandboxes,
-// or NODE:PORT or ADDRESS:PORT of any machine, which the sandboxes reach.
+// or NODE:PORT or ADDRESS:PORT of any machine, which the sandboxes reach, or network/NAME, whose members and these reach each other.
 type Exposure struct{ Expose, Hide []string }
 
 // Expose changes what is exposed. Errors: ErrInvalid, ErrDenied for what sandboxes may never reach, ErrNotFound for the network, a node, or what is to be hidden and is not exposed.
@@ -26,9 +26,12 @@ func (ns *Networks) Expose(ctx context.Context, network string, change Exposure)
 	if err := ns.kept(); err != nil {
 		return Network{}, err
 	}
+	if err := ns.checkLinks(ctx, network, change.Expose); err != nil {
+		return Network{}, err
+	}
 	nodes := ns.nodeList()
 	n, err := ns.cfg.Records.UpdateNetwork(ctx, sandbox.ScopeOf(ctx).Project(), network, func(n *sandbox.Network) error {
-		n.Machines, n.Openings = slices.Clone(n.Machines), slices.Clone(n.Openings)
+		n.Machines, n.Openings, n.Linked = slices.Clone(n.Machines), slices.Clone(n.Openings), slices.Clone(n.Linked)
 		for _, to := range change.Expose {
 			if err := ns.expose(n, nodes, to); err != nil {
 				return err
@@ -53,6 +56,12 @@ func (ns *Networks) Expose(ctx context.Context, network string, change Exposure)
 }
 
 func (ns *Networks) expose(n *sandbox.Network, nodes nodeList, to string) error {
+	if other, is := strings.CutPrefix(to, linkMark); is {
+		if !slices.Contains(n.Linked, other) {
+			n.Linked = append(n.Linked, other)
+		}
+		return nil
+	}
 	to = nodes.portOf(to)
 	if id, is := nodes.nodeNamed(to); is {
 		if !slices.Contains(n.Machines, id) {
@@ -74,7 +83,8 @@ func (ns *Networks) expose(n *sandbox.Network, nodes nodeList, to string) error 
 }
 
 func hide(n *sandbox.Network, nodes nodeList, from string) error {
-	had := len(n.Machines) + len(n.Openings)
+	had := len(n.Machines) + len(n.Openings) + len(n.Linked)
+	n.Linked = slices.DeleteFunc(n.Linked, func(other string) bool { return linkMark+other == from })
 	from = nodes.portOf(from)
 	id, is := nodes.nodeNamed(from)
 	if !is { // one that was removed is known by its id alone
@@ -84,7 +94,7 @@ func hide(n *sandbox.Network, nodes nodeList, from string) error {
 	if o, err := sandbox.ParseOpening(from); err == nil {
 		n.Openings = slices.DeleteFunc(n.Openings, func(is sandbox.Opening) bool { return is == o })
 	}
-	if len(n.Machines)+len(n.Openings) == had {
+	if len(n.Machines)+len(n.Openings)+len(n.Linked) == had {
 		return sandbox.NotFoundf("%.80q is not exposed, and nothing was changed: `cloister network show %s` lists what is", from, n.Name)
 	}
 	return nil

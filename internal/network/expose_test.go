@@ -56,3 +56,24 @@ func TestExpose(t *testing.T) {
 		return len(one.Told().GetMachines()) == 0 && len(one.Told().GetOpenings()) == 0 && len(two.Told().GetMembers()) == 0
 	})
 }
+
+// TestLinkGoesWithNetwork keeps a later network of the same name from inheriting a link.
+func TestLinkGoesWithNetwork(t *testing.T) {
+	c := clustertest.NewCluster(t, nil)
+	for _, name := range []string{"x", "y"} {
+		if _, err := c.Networks.Create(t.Context(), name, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for to, want := range map[string]error{"network/x": sandbox.ErrInvalid, "network/y": nil, "network/z": sandbox.ErrNotFound} {
+		if _, err := c.Networks.Expose(t.Context(), "x", network.Exposure{Expose: []string{to}}); !errors.Is(err, want) {
+			t.Errorf("%s: %v; want %v", to, err, want)
+		}
+	}
+	if err := c.Networks.Remove(t.Context(), "y"); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := c.Networks.Get(t.Context(), "x"); err != nil || len(n.Linked) > 0 {
+		t.Errorf("linked with %v, %v", n.Linked, err)
+	}
+}

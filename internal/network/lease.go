@@ -37,16 +37,24 @@ func (ns *Networks) lease(ctx context.Context, n *node) error {
 	for _, p := range part.Prefixes {
 		room += 1 << (32 - p.Bits())
 	}
+	ns.mu.Unlock()
 	if used*2 < room {
-		ns.mu.Unlock()
 		return nil
 	}
+	err := ns.extend(ctx, n)
+	if room > 0 && errors.Is(err, sandbox.ErrExhausted) {
+		return nil // it goes on with what it has
+	}
+	return err
+}
+
+// extend gives a node one more prefix. The caller has the node's turn. Errors: ErrExhausted.
+func (ns *Networks) extend(ctx context.Context, n *node) error {
+	ns.mu.Lock()
+	part := n.part
 	next, found := ns.free()
 	if !found {
 		ns.mu.Unlock()
-		if room > 0 {
-			return nil // it goes on with what it has
-		}
 		return sandbox.Exhaustedf("all of overlay-range %s is given to nodes: remove those that are gone, or set a larger range", ns.cfg.Range)
 	}
 	before := part.Prefixes
@@ -71,7 +79,7 @@ const (
 
 // reclaim gives the prefixes of nodes that were removed to others, a while after that and once no sandbox has an address of theirs.
 func (ns *Networks) reclaim(ctx context.Context, now time.Time) error {
-	there := make(map[sandbox.NodeID]struct{})
+	there := map[sandbox.NodeID]struct{}{machinesPart: {}}
 	for _, n := range ns.cluster.Fleet.List(now) {
 		there[n.ID] = struct{}{}
 	}

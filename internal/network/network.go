@@ -52,13 +52,15 @@ type Networks struct {
 	mu      sync.Mutex
 	members map[sandbox.ID]sandbox.NetworkMember
 	nodes   map[sandbox.NodeID]*node
-	full    bool // it was told that the range is nearly used up
+	resting map[netip.Addr]time.Time // addresses of virtual machines
+	full    bool                     // it was told that the range is nearly used up
 }
 
 // New returns the networks of a cluster. It reads the store.
 func New(ctx context.Context, cl *cluster.Cluster, cfg Config) (*Networks, error) {
 	ns := &Networks{
 		cluster: cl, cfg: cfg, wake: make(chan struct{}, 1), members: make(map[sandbox.ID]sandbox.NetworkMember), nodes: make(map[sandbox.NodeID]*node),
+		resting: make(map[netip.Addr]time.Time),
 	}
 	if cfg.Records == nil {
 		return ns, nil
@@ -211,6 +213,9 @@ func (ns *Networks) Remove(ctx context.Context, name string) error {
 	}
 	if len(n.Members) > 0 {
 		return sandbox.Conflictf("network %s still has %d sandboxes, %s among them: end them first", n.Name, len(n.Members), n.Members[0].ID)
+	}
+	if err := ns.unlinkAll(ctx, &n.Network); err != nil {
+		return err
 	}
 	if err := ns.cfg.Records.DeleteNetwork(ctx, n.Network); err != nil {
 		return err

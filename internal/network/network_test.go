@@ -177,3 +177,22 @@ func TestPrefixesReturn(t *testing.T) {
 		}
 	}
 }
+
+// TestMachineAddresses gives virtual machines more addresses than one prefix has: none twice, and none of a node's.
+func TestMachineAddresses(t *testing.T) {
+	c := clustertest.NewCluster(t, nil)
+	if _, err := c.Networks.MachineAddress(t.Context(), "x", nil); !errors.Is(err, sandbox.ErrNotFound) {
+		t.Errorf("without the network: %v", err)
+	}
+	if _, err := c.Networks.Create(t.Context(), "x", ""); err != nil {
+		t.Fatal(err)
+	}
+	ofNode, given := netip.MustParsePrefix(c.Node.Told().GetPrefixes()[0]), make(map[netip.Addr]bool)
+	for range 1 << (32 - ofNode.Bits()) {
+		a, err := c.Networks.MachineAddress(t.Context(), "x", nil)
+		if err != nil || given[a] || ofNode.Contains(a) {
+			t.Fatalf("address %s, %v, after %d others", a, err, len(given))
+		}
+		given[a] = true
+	}
+}

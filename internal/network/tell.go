@@ -72,6 +72,7 @@ func (ns *Networks) lookAfter(ctx context.Context, now time.Time) {
 		ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "addresses of nodes that are gone not reclaimed, trying again", cluster.ErrAttr(err))
 	}
 	ns.warnOfEnd(ctx)
+	ns.missMachines(now)
 }
 
 // Registered has a node told everything again: its process is another one.
@@ -225,6 +226,7 @@ func (ns *Networks) viewOf(id sandbox.NodeID, unheard []string) *agentv1.SetNetw
 	}
 	kept := ns.cfg.Records.Networks()
 	networks := ns.concern(id, kept)
+	out.Links = linksOf(networks, kept)
 	var others []sandbox.NetworkMember
 	for _, m := range ns.members {
 		if m.Node == id {

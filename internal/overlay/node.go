@@ -70,6 +70,8 @@ type Node struct {
 	away map[string][]sandbox.NetworkMember
 	// named are the names that lead elsewhere, by network.
 	named map[string][]sandbox.NetworkMember
+	// linked has for a network the others that it reaches.
+	linked map[string][]string
 	// trouble is why the tunnel cannot be had; nil where it can.
 	trouble error
 	// refused says why the node can have no members; nil where it can.
@@ -208,7 +210,7 @@ func (n *Node) permit(v *view) error {
 	resolver := offset(v.Prefixes[0], 0)
 	n.mu.Lock()
 	moved := n.resolver != resolver
-	n.away, n.named, n.resolver, n.within = away, named, resolver, v.Range
+	n.away, n.named, n.resolver, n.within, n.linked = away, named, resolver, v.Range, v.Linked
 	n.mu.Unlock()
 	if moved {
 		select {
@@ -294,18 +296,28 @@ func (n *Node) whoAsks(guest netip.Addr) (attached, bool) {
 	return a, known && a.member.Address.IsValid()
 }
 
-// find returns the addresses of those in a member's network that have the name, or the id. Those on nodes that do not answer may be gone: they are found where there are
-// no others.
+// find returns where a name leads for a member: in its own network, else in the first linked one that has it.
 func (n *Node) find(of *sandbox.NetworkMember, name string) []netip.Addr {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
+	for _, network := range append([]string{of.NetworkKey()}, n.linked[of.NetworkKey()]...) {
+		if found := n.findIn(network, name); len(found) > 0 {
+			return found
+		}
+	}
+	return nil
+}
+
+// findIn returns the addresses of those in a network that have the name, or the id. Those on nodes that do not answer may be gone: they are found where there are
+// no others. It needs mu.
+func (n *Node) findIn(network, name string) []netip.Addr {
 	var out, silent []netip.Addr
 	if name == "" {
 		return nil
 	}
 	add := func(m *sandbox.NetworkMember) {
 		switch {
-		case m.NetworkKey() != of.NetworkKey() || !strings.EqualFold(m.Name, name) && !strings.EqualFold(string(m.ID), name):
+		case m.NetworkKey() != network || !strings.EqualFold(m.Name, name) && !strings.EqualFold(string(m.ID), name):
 		case m.Silent:
 			silent = append(silent, m.Address)
 		default:
@@ -315,12 +327,12 @@ func (n *Node) find(of *sandbox.NetworkMember, name string) []netip.Addr {
 	for _, a := range n.links {
 		add(&a.member)
 	}
-	for _, m := range n.away[of.NetworkKey()] {
+	for _, m := range n.away[network] {
 		if _, here := n.links[m.ID]; !here {
 			add(&m)
 		}
 	}
-	for _, m := range n.named[of.NetworkKey()] {
+	for _, m := range n.named[network] {
 		add(&m)
 	}
 	if len(out) == 0 {

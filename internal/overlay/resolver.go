@@ -139,7 +139,8 @@ func (r *resolver) own(who *sandbox.NetworkMember, q *dns.Msg) *dns.Msg {
 	if asked.Qtype != dns.TypeA && asked.Qtype != dns.TypeANY || asked.Qclass != dns.ClassINET {
 		return m // the name is there, and has nothing of that kind
 	}
-	for _, a := range found {
+	first := int(q.Id) % len(found) // ids are random, and clients take the first answer
+	for _, a := range slices.Concat(found[first:], found[:first]) {
 		m.Answer = append(m.Answer, &dns.A{Hdr: dns.RR_Header{Name: asked.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: nameTTL}, A: a.AsSlice()})
 	}
 	return m

@@ -58,6 +58,11 @@ func TestResolver(t *testing.T) {
 	n.cfg.Resolvers = []netip.Addr{elsewhere.Addr()}
 	t.Run("node", func(t *testing.T) { answers(t, n, elsewhere.Port()) })
 	t.Run("stand-in", func(t *testing.T) { answers(t, readBook(t, n), elsewhere.Port()) })
+	q := new(dns.Msg).SetQuestion("db.", dns.TypeA)
+	q.Id = 1
+	if m := (&resolver{node: n}).own(&far, q); !strings.HasSuffix(m.Answer[0].String(), "10.176.4.1") {
+		t.Errorf("another question has the same first answer: %v", m.Answer)
+	}
 	if asked != 2 {
 		t.Errorf("another name server was asked %d times; want 2", asked)
 	}
@@ -121,7 +126,9 @@ func answers(t *testing.T, n *Node, port uint16) {
 		{"10.231.0.1", "example.org.", dns.TypeA, dns.RcodeNotImplemented, ""},
 	} {
 		w := &reply{from: netip.MustParseAddr(tc.from)}
-		r.ServeDNS(w, new(dns.Msg).SetQuestion(tc.name, tc.kind))
+		q := new(dns.Msg).SetQuestion(tc.name, tc.kind)
+		q.Id = 0 // it decides the order
+		r.ServeDNS(w, q)
 		var got []string
 		for _, a := range w.got.Answer {
 			switch a := a.(type) {

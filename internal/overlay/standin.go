@@ -41,6 +41,7 @@ type book struct {
 	Here      []entry                 `json:"here"`
 	Away      []sandbox.NetworkMember `json:"away"`
 	Named     []sandbox.NetworkMember `json:"named"`
+	Linked    map[string][]string     `json:"linked"`
 }
 
 // entry is a sandbox that may ask.
@@ -54,7 +55,7 @@ type entry struct {
 func (n *Node) book() book {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	b := book{Resolvers: n.cfg.Resolvers, Within: n.within}
+	b := book{Resolvers: n.cfg.Resolvers, Within: n.within, Linked: n.linked}
 	for _, a := range n.links {
 		if a.member.Address.IsValid() {
 			b.Here = append(b.Here, entry{Guest: a.guest, Member: a.member, Internet: a.internet})
@@ -73,7 +74,7 @@ func (n *Node) book() book {
 func (b *book) node() *Node {
 	n := &Node{
 		cfg: Config{Resolvers: b.Resolvers}, within: b.Within, links: make(map[sandbox.ID]attached), asks: make(map[netip.Addr]sandbox.ID),
-		away: byNetwork(b.Away), named: byNetwork(b.Named),
+		away: byNetwork(b.Away), named: byNetwork(b.Named), linked: b.Linked,
 	}
 	for _, e := range b.Here {
 		n.links[e.Member.ID] = attached{guest: e.Guest, member: e.Member, internet: e.Internet}

@@ -31,6 +31,8 @@ type view struct {
 	Machines []sandbox.NetworkMember `json:"machines,omitempty"`
 	// Openings are what members reach beside their networks.
 	Openings []guestnet.Opening `json:"openings,omitempty"`
+	// Linked has for a network the others that it reaches, and is reached by.
+	Linked map[string][]string `json:"linked,omitempty"`
 }
 
 // peer is a node with members.
@@ -176,6 +178,15 @@ func (v *view) readExposed(req *agentv1.SetNetworksRequest) error {
 		}
 		v.Machines = append(v.Machines, sandbox.NetworkMember{Project: sandbox.ParseProject(m.GetProject()), Network: m.GetNetwork(), Address: a, Node: sandbox.NodeID(m.GetNodeId())})
 	}
+	for _, l := range req.GetLinks() {
+		if v.Linked == nil {
+			v.Linked = make(map[string][]string)
+		}
+		p := sandbox.ParseProject(l.GetProject())
+		if a, b := p.NameKey(l.GetNetwork()), p.NameKey(l.GetOther()); !slices.Contains(v.Linked[a], b) {
+			v.Linked[a], v.Linked[b] = append(v.Linked[a], b), append(v.Linked[b], a)
+		}
+	}
 	for _, o := range req.GetOpenings() {
 		to, err := netip.ParseAddrPort(o.GetTo())
 		if err != nil || !to.Addr().Is4() {
@@ -188,7 +199,7 @@ func (v *view) readExposed(req *agentv1.SetNetworksRequest) error {
 
 // exposure returns what the rules are to let in and out beside members, on a node.
 func (v *view) exposure(own sandbox.NodeID) guestnet.Exposure {
-	e := guestnet.Exposure{Openings: v.Openings}
+	e := guestnet.Exposure{Openings: v.Openings, Linked: v.Linked}
 	for i := range v.Machines {
 		m := &v.Machines[i]
 		if e.Machines == nil {

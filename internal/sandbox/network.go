@@ -30,6 +30,8 @@ type Network struct {
 	// Machines are the nodes whose processes reach its sandboxes, and Openings what those reach outside whatever else is forbidden to them.
 	Machines []NodeID  `json:"machines,omitempty"`
 	Openings []Opening `json:"openings,omitempty"`
+	// Linked are the networks of its project that it was exposed to: their members and its own reach each other.
+	Linked []string `json:"linked,omitempty"`
 }
 
 // Key names a network among those of all projects.

@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 )
@@ -38,6 +39,8 @@ type VM struct {
 	User string `json:"user,omitempty"`
 	// Ports says how its ports are reached from outside; nil for a machine of an earlier version, whose ports nobody reached: they stay closed.
 	Ports *Ports `json:"ports,omitempty"`
+	// Member is its place in a network, for good; the zero value for none.
+	Member VMMember `json:"member,omitzero"`
 	// Credentials are those that are good, and some that have ended. Nodes know nothing of them.
 	Credentials []VMCredential `json:"credentials,omitempty"`
 	// AutoStart has it started with its node's machine where it ran before.
@@ -47,6 +50,21 @@ type VM struct {
 	CreatedBy string `json:"created_by,omitempty"`
 	// Removing means that its disk is being deleted, or already is.
 	Removing bool `json:"removing,omitempty"`
+}
+
+// VMMember is the network of a virtual machine, and its address there.
+type VMMember struct {
+	Network string `json:"network"`
+	Address string `json:"address"`
+}
+
+// Membership returns the machine's place in its network; false for one that is in none.
+func (v *VM) Membership() (NetworkMember, bool) {
+	a, err := netip.ParseAddr(v.Member.Address)
+	if err != nil {
+		return NetworkMember{}, false
+	}
+	return NetworkMember{ID: ID(v.ID), Project: v.Project, Network: v.Member.Network, Name: v.Name, Address: a, Node: v.Node}, true
 }
 
 // Size is what the machine holds while it runs.

@@ -58,6 +58,9 @@ func (m *machine) alter(ctx context.Context, vm *sandbox.VM) error {
 			return err
 		}
 	}
+	if err := m.rename(ctx, vm.Name); err != nil {
+		return err
+	}
 	return m.change(func(r *record) {
 		r.Name, r.AutoStart, r.CPUs, r.MemoryBytes, r.DiskBytes = vm.Name, vm.AutoStart, vm.CPUs, vm.MemoryBytes, vm.DiskBytes
 	})

@@ -40,7 +40,7 @@ func arguments(t *Tools, rec *record, disk string) []string {
 			"backing": node{"driver": string(rec.Format), "read-only": true, "file": node{"driver": "file", "filename": image, "read-only": true}},
 		}.String(),
 		"-device", "virtio-blk-pci,drive=" + diskNode + ",bootindex=1",
-		"-netdev", "user,id=net0", "-device", "virtio-net-pci,netdev=net0,romfile=,mac=" + macOf(rec.ID),
+		"-netdev", rec.netdev(), "-device", "virtio-net-pci,netdev=net0,romfile=,mac=" + macOf(rec.ID),
 	}
 	if rec.Seeded { // by virtio: kernels for clouds know nothing else
 		args = append(args, "-blockdev", node{"node-name": "seed0", "driver": "raw", "read-only": true, "file": node{"driver": "file", "filename": seedInJail, "read-only": true}}.String(),

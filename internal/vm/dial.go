@@ -19,7 +19,7 @@ const (
 	leastOpen, lowPorts = 1024, 64000
 )
 
-// Dial connects to a port of the system inside. One on which nobody listens is a connection that ends at once.
+// Dial connects to a port of the system inside. One on which nobody listens is a connection that ends at once, or is refused in a network.
 // Errors: ErrNotFound, ErrConflict while the machine is off or stands still, ErrInvalid, ErrUnavailable.
 func (ms *Machines) Dial(ctx context.Context, id sandbox.VMID, port int) (net.Conn, error) {
 	m, err := ms.find(id)
@@ -37,14 +37,19 @@ func (ms *Machines) Dial(ctx context.Context, id sandbox.VMID, port int) (net.Co
 		return nil, err
 	}
 	at := port
-	if port < leastOpen {
+	if port < leastOpen && !rec.inNetwork() {
 		at = lowPorts + port
 	}
 	to := netip.AddrPortFrom(rec.Network.GuestAddr, uint16(at)) //nolint:gosec // checked above
-	if err := r.open(ctx, to, port); err != nil {
-		return nil, err
+	if !rec.inNetwork() {
+		if err := r.open(ctx, to, port); err != nil {
+			return nil, err
+		}
 	}
 	c, err := (&net.Dialer{Timeout: answerTimeout}).DialContext(ctx, "tcp", to.String())
+	if rec.inNetwork() && errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, errRefused(port, rec.Name)
+	}
 	if err != nil {
 		return nil, sandbox.Unavailablef("port %d of virtual machine %s: %v", port, rec.Name, err)
 	}

@@ -119,6 +119,8 @@ func (h *host) Acquire(_ context.Context, id sandbox.ID, _ guestnet.Policy) (gue
 func (h *host) Adopt(context.Context, guestnet.Attachment, guestnet.Policy) error { return nil }
 
 // Release implements networks.
+func (*host) SetPolicy(context.Context, sandbox.ID, guestnet.Policy) error { return nil }
+
 func (h *host) Release(context.Context, sandbox.ID) error { return nil }
 
 // Claim implements room.

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/guestnet"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/vm/jail"
 	"github.com/cloister-dev/cloister/internal/vm/qcow2"
@@ -291,7 +290,7 @@ func (m *machine) recover(ctx context.Context) error {
 // adopt goes on with a QEMU that was found. It requires the turn.
 func (m *machine) adopt(ctx context.Context, rec *record, r *run) error {
 	if rec.Network != nil {
-		if err := m.cfg.Networks.Adopt(ctx, *rec.Network, guestnet.Policy{AllowInternet: true}); err != nil {
+		if err := m.cfg.Networks.Adopt(ctx, *rec.Network, rec.policy()); err != nil {
 			m.log.WarnContext(ctx, "a virtual machine has no network any more", slog.String("vm_id", string(m.id)), slog.Any("err", err))
 		}
 	}

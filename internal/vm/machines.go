@@ -31,6 +31,7 @@ type groups interface {
 type networks interface {
 	Acquire(ctx context.Context, id sandbox.ID, p guestnet.Policy) (guestnet.Attachment, error)
 	Adopt(ctx context.Context, a guestnet.Attachment, p guestnet.Policy) error
+	SetPolicy(ctx context.Context, id sandbox.ID, p guestnet.Policy) error
 	Release(ctx context.Context, id sandbox.ID) error
 }
 

@@ -87,7 +87,7 @@ func (m *machine) turnOn(ctx context.Context) error {
 	if err := m.cfg.Room.Claim(ctx, "virtual machine "+rec.Name, running(&rec.VM)); err != nil {
 		return err
 	}
-	at, err := m.cfg.Networks.Acquire(ctx, sandbox.ID(m.id), guestnet.Policy{AllowInternet: true})
+	at, err := m.cfg.Networks.Acquire(ctx, sandbox.ID(m.id), rec.policy())
 	token := ""
 	if err == nil {
 		token, err = m.introduce()
@@ -172,6 +172,13 @@ func (m *machine) spawn(rec *record, at *guestnet.Attachment, output *os.File) (
 			return nil, err
 		}
 		sockets = append(sockets, f)
+	}
+	if rec.inNetwork() {
+		tap, err := m.openTap(at)
+		if err != nil {
+			return nil, err
+		}
+		sockets = append(sockets, tap)
 	}
 	spec := m.jail(m.tools.QEMU, arguments(m.tools, rec, m.diskInJail())...)
 	if m.continues() {

@@ -50,7 +50,7 @@ type Request struct {
 	Placement string
 	// Ports says how its ports are reached from outside.
 	Ports sandbox.Ports
-	// Metadata may hold what says where a sandbox may go, as its own does.
+	// Metadata may hold what says where a sandbox may go, and its network, as its own does.
 	Metadata map[string]string
 	// Reserve names room that was kept for it in the project's quota.
 	Reserve string
@@ -110,7 +110,7 @@ func (vs *VMs) draft(ctx context.Context, req *Request) (sandbox.VM, error) {
 // build keeps the record of a new machine, and has the best node make it.
 func (vs *VMs) build(ctx context.Context, v *sandbox.VM, req *Request) error {
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
-	if err := vs.constrain(&ask, req); err != nil {
+	if err := errors.Join(vs.constrain(&ask, req), vs.enter(ctx, v, req), needNetworks(&ask, v)); err != nil {
 		return err
 	}
 	key, err := vs.ownKeyLine(v.ID)

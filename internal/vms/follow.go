@@ -64,6 +64,7 @@ func (vs *VMs) Run(ctx context.Context) {
 	defer all.Wait()
 	for _, v := range vs.cfg.Records.VMs() { // until its node says more
 		vs.cluster.Machines.Put(v.Box(sandbox.VMStatus{State: sandbox.VMUnknown}, ""))
+		vs.announce(&v, false)
 	}
 	followed := make(map[sandbox.NodeID]bool)
 	for {
@@ -195,6 +196,7 @@ func (vs *VMs) open(v *sandbox.VM) {
 			box.State = sandbox.StateMigrating
 		}
 		vs.cluster.Machines.Put(box)
+		vs.announce(v, f.status.State.Off())
 	}
 }
 

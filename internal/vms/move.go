@@ -100,7 +100,7 @@ func (vs *VMs) Move(ctx context.Context, ref, node string) (VM, error) {
 		return VM{}, err
 	}
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName}
-	if err := vs.constrain(&ask, &Request{Node: node}); err != nil {
+	if err := errors.Join(vs.constrain(&ask, &Request{Node: node}), needNetworks(&ask, &v)); err != nil {
 		return VM{}, err
 	}
 	if node == "" || ask.Only == v.Node {

@@ -42,6 +42,7 @@ type Machines func(sandbox.NodeID) (vmv1connect.MachineServiceClient, bool)
 type Config struct {
 	Records  Records
 	Machines Machines
+	Networks networks
 	// KeySecret is what the keys are derived from by which the server logs in to machines, for those who have a credential.
 	KeySecret []byte
 	// SSHAddress is HOST:PORT where credentials open machines by SSH; empty where that is off.
@@ -317,6 +318,9 @@ func (vs *VMs) Remove(ctx context.Context, ref string) error {
 	}
 	vs.cluster.Quotas.Know(&sandbox.Sandbox{ID: sandbox.ID(v.ID), Project: v.Project, State: sandbox.StateDeleted}) // whoever takes its place does so at once
 	vs.cluster.Machines.Drop(sandbox.ID(v.ID))
+	if v.Member.Network != "" {
+		vs.cfg.Networks.DropMachine(sandbox.ID(v.ID))
+	}
 	vs.note(ctx, "vm_removed", &v, "removed")
 	return vs.images.Drop(v.Image)
 }

@@ -10,7 +10,7 @@ func VMToWire(v *sandbox.VM) *vmv1.Machine {
 	return &vmv1.Machine{
 		Id: string(v.ID), Name: v.Name, Project: string(v.Project), Image: v.Image, ImageName: v.ImageName, Format: string(v.Format),
 		Cpus: int32(v.CPUs), MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, //nolint:gosec // checked when it was asked for
-		CreatedAt: TimeToWire(v.CreatedAt), CreatedBy: v.CreatedBy, User: v.User,
+		CreatedAt: TimeToWire(v.CreatedAt), CreatedBy: v.CreatedBy, User: v.User, Network: v.Member.Network, NetworkAddress: v.Member.Address,
 	}
 }
 
@@ -20,6 +20,7 @@ func VMFromWire(node sandbox.NodeID, w *vmv1.Machine) sandbox.VM {
 		ID: sandbox.VMID(w.GetId()), Name: w.GetName(), Project: sandbox.Project(w.GetProject()), Node: node, Image: w.GetImage(), ImageName: w.GetImageName(),
 		Format: sandbox.DiskFormat(w.GetFormat()), CPUs: int(w.GetCpus()), MemoryBytes: w.GetMemoryBytes(), DiskBytes: w.GetDiskBytes(), AutoStart: w.GetAutoStart(),
 		CreatedAt: TimeFromWire(w.GetCreatedAt()), CreatedBy: w.GetCreatedBy(), User: w.GetUser(),
+		Member: sandbox.VMMember{Network: w.GetNetwork(), Address: w.GetNetworkAddress()},
 	}
 }
 

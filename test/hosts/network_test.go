@@ -76,6 +76,7 @@ func TestNetwork(t *testing.T) {
 	if out, code := c.Server.CLI(t.Context(), "network", "connections"); code != 0 || strings.Count(out, "encrypted") != 2 {
 		t.Errorf("network connections: exit code %d\n%s", code, out)
 	}
+	t.Run("linked", func(t *testing.T) { linked(t, c, db) })
 	t.Run("flushed", func(t *testing.T) { // as a reload of the machine's own firewall does
 		if out, code := two.Run(t.Context(), "nft", "flush", "ruleset"); code != 0 {
 			t.Fatalf("flush: exit code %d, %s", code, out)
@@ -95,6 +96,31 @@ func TestNetwork(t *testing.T) {
 		if out, code := try(t, c.Server, "network", "rm", "backend"); code == 0 || !strings.Contains(out, "still has 3 sandboxes") {
 			t.Errorf("removed with sandboxes in it: exit code %d, %s", code, out)
 		}
+	})
+}
+
+// linked lets another network reach a sandbox by a rule, until that is taken back.
+func linked(t *testing.T, c *harness.Cluster, db client.Sandbox) {
+	t.Helper()
+	other, err := c.Client().Network(t.Context(), "other")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, code := try(t, c.Server, "network", "expose", "backend", "network/other"); code != 0 {
+		t.Fatalf("expose: exit code %d, %s", code, out)
+	}
+	for _, m := range other.Members { // one on each node
+		c.Wait("an answer by the rule", func(ctx context.Context) bool {
+			_, ok := fetch(ctx, c, m.SandboxID, "db.default.cloister.internal")
+			return ok
+		})
+	}
+	if out, code := try(t, c.Server, "network", "hide", "backend", "network/other"); code != 0 {
+		t.Fatalf("hide: exit code %d, %s", code, out)
+	}
+	c.Wait("no answer without it", func(ctx context.Context) bool {
+		_, ok := fetch(ctx, c, other.Members[0].SandboxID, db.NetworkAddress)
+		return !ok
 	})
 }
 

@@ -113,10 +113,10 @@ func networkToWire(n network.Network) client.Network {
 		machines = append(machines, one)
 	}
 	return client.Network{
-		Names: names, Machines: machines, Openings: openings,
+		Names: names, Machines: machines, Openings: openings, Linked: n.Linked,
 		Name: n.Name, Project: n.Project.String(), CreatedAt: n.CreatedAt, CreatedBy: n.CreatedBy,
 		Members: each(n.Members, func(m sandbox.NetworkMember) client.NetworkMember {
-			return client.NetworkMember{SandboxID: string(m.ID), Name: m.Name, Host: m.Host(), Address: m.Address.String(), NodeID: string(m.Node), Silent: m.Silent}
+			return client.NetworkMember{SandboxID: string(m.ID), Name: m.Name, Host: m.Host(), Address: m.Address.String(), NodeID: string(m.Node), Silent: m.Silent, Paused: m.Paused}
 		}),
 	}
 }

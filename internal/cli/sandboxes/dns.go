@@ -84,7 +84,7 @@ func (nc networkCommands) dnsLookup() *cobra.Command {
 			}
 			all := lookup(networks, args[0])
 			if len(all) == 0 {
-				return &client.APIError{Code: 404, Message: fmt.Sprintf("no network has the name %q: `cloister network show` lists those of its sandboxes", args[0])}
+				return &client.APIError{Code: 404, Message: fmt.Sprintf("no network has the name %q: `cloister network show` on the server lists them, `cloister status --dns` on a node", args[0])}
 			}
 			return nc.Print(all, func(w io.Writer) {
 				command.Row(w, "HOST", "ADDRESS", "NETWORK", "SANDBOX")
@@ -105,14 +105,16 @@ func lookup(networks []client.Network, name string) []found {
 	}
 	var out []found
 	add := func(f found, names ...string) {
-		if slices.Contains(names, name) || f.Host == name {
+		if slices.Contains(names, name) || f.Host == name || f.Address == name {
 			out = append(out, f)
 		}
 	}
 	for _, n := range networks {
 		below := "." + n.Project + domain
 		for _, m := range n.Members {
-			add(found{Host: m.Host, Address: m.Address, Network: n.Name, SandboxID: m.SandboxID}, m.Name, m.SandboxID, m.SandboxID+below)
+			if !m.Paused {
+				add(found{Host: m.Host, Address: m.Address, Network: n.Name, SandboxID: m.SandboxID}, m.Name, m.SandboxID, m.SandboxID+below)
+			}
 		}
 		for _, added := range slices.Sorted(maps.Keys(n.Names)) {
 			add(found{Host: added + below, Address: n.Names[added], Network: n.Name}, added)

@@ -20,7 +20,7 @@ func TestLookup(t *testing.T) {
 	mirror := found{Host: "mirror.default.cloister.internal", Address: "192.0.2.7", Network: "backend"}
 	for name, want := range map[string][]found{
 		"db": {db, other}, "DB.default.cloister.internal.": {db, other}, "i1": {db}, "i1.default.cloister.internal": {db}, "mirror": {mirror},
-		"mirror.default.cloister.internal": {mirror}, "mirror.other.cloister.internal": nil, "": nil, "nobody": nil,
+		"mirror.default.cloister.internal": {mirror}, "mirror.other.cloister.internal": nil, "": nil, "nobody": nil, "10.176.0.1": {db},
 	} {
 		if diff := cmp.Diff(want, lookup(all, name)); diff != "" {
 			t.Errorf("%q: %s", name, diff)

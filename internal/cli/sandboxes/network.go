@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -81,6 +83,7 @@ func (nc networkCommands) networkShow() *cobra.Command {
 				for _, to := range n.Openings {
 					command.Row(w, "open", to)
 				}
+				addedRows(w, &n)
 				if len(n.Members) == 0 {
 					command.Row(w, "sandboxes", "-")
 					return
@@ -89,15 +92,32 @@ func (nc networkCommands) networkShow() *cobra.Command {
 				command.Row(w)
 				command.Row(w, "SANDBOX", "HOST", "ADDRESS", "NODE")
 				for _, m := range n.Members {
-					at := nodes.Of(m.NodeID)
-					if m.Silent {
-						at += ", which does not answer"
-					}
-					command.Row(w, m.SandboxID, m.Host, m.Address, at)
+					command.Row(w, m.SandboxID, m.Host, m.Address, nodes.Of(m.NodeID)+memberState(&m))
 				}
 			})
 		},
 	}
+}
+
+// addedRows shows the links and names that were added to a network.
+func addedRows(w io.Writer, n *client.Network) {
+	for _, other := range n.Linked {
+		command.Row(w, "exposed to", "network/"+other)
+	}
+	for _, name := range slices.Sorted(maps.Keys(n.Names)) {
+		command.Row(w, "added name", name+" leads to "+n.Names[name])
+	}
+}
+
+// memberState is what follows the name of a member's node.
+func memberState(m *client.NetworkMember) string {
+	switch {
+	case m.Silent:
+		return ", which does not answer"
+	case m.Paused:
+		return ", not running"
+	}
+	return ""
 }
 
 func (nc networkCommands) networkConnections() *cobra.Command {

@@ -15,7 +15,7 @@ import (
 )
 
 func (vc commands) create() *cobra.Command {
-	ask, memory, disk, metadata, first := client.CreateVM{}, "", "", []string{}, firstBoot{}
+	ask, memory, disk, network, metadata, first := client.CreateVM{}, "", "", "", []string{}, firstBoot{}
 	c := &cobra.Command{
 		Use: "create NAME --image IMAGE", Short: "Make a virtual machine, start it, and print its name", Args: command.Exactly(1, "a name such as web"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -29,6 +29,9 @@ func (vc commands) create() *cobra.Command {
 			}
 			if ask.DiskBytes, err = command.ParseSize("disk", disk); err != nil {
 				return err
+			}
+			if network != "" {
+				metadata = append(metadata, "cloister.dev/network="+network)
 			}
 			if ask.Metadata, err = command.ParsePairs("metadata", metadata); err != nil {
 				return err
@@ -54,6 +57,7 @@ func (vc commands) create() *cobra.Command {
 	f.StringVar(&memory, "memory", "", "`size` of its memory, as in 4GiB; default: 2GiB")
 	f.StringVar(&disk, "disk", "", "`size` of its disk, as in 40GiB; default: 10GiB, or as much as the image needs")
 	f.StringVar(&ask.Node, "node", "", "`node` that is to have it, by its name or id; default: the best one")
+	f.StringVar(&network, "network", "", "`name` of a network whose members reach it, and it them")
 	placementVar(f, &ask.Placement)
 	f.BoolVar(&ask.AutoStart, "autostart", false, "start it with its node's machine")
 	f.BoolVar(&ask.Off, "off", false, "leave it turned off")

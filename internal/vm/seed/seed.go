@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/vm/badge"
+	"github.com/cloister-dev/cloister/internal/vm/lan"
 )
 
 const (
@@ -126,13 +127,6 @@ type part struct {
 	Content string `json:"content"`
 }
 
-// The addresses that QEMU has in the network of every machine: the machine's own, the way out, and who answers about names.
-const (
-	ownAddress = "10.0.2.15/24"
-	wayOut     = "10.0.2.2"
-	resolver   = "10.0.2.3"
-)
-
 // network says which address the machine has, so that the system inside needs to ask nobody for one.
 func network(mac string) ([]byte, error) {
 	type route struct {
@@ -149,8 +143,8 @@ func network(mac string) ([]byte, error) {
 		Version   int             `json:"version"`
 		Ethernets map[string]card `json:"ethernets"`
 	}{2, map[string]card{"net0": {
-		Match: map[string]string{"macaddress": mac}, Addresses: []string{ownAddress}, Routes: []route{{"0.0.0.0/0", wayOut}},
-		Nameservers: map[string][]string{"addresses": {resolver}},
+		Match: map[string]string{"macaddress": mac}, Addresses: []string{lan.Own + "/24"}, Routes: []route{{"0.0.0.0/0", lan.Gateway}},
+		Nameservers: map[string][]string{"addresses": {lan.Resolver}},
 	}}})
 }
 

@@ -2565,6 +2565,8 @@ export interface components {
             };
             /** @description The nodes whose processes reach its sandboxes. */
             machines?: components["schemas"]["NetworkMachine"][];
+            /** @description The networks that it was exposed to: their members and its own reach each other. */
+            linked?: string[];
             /** @description ADDRESS:PORT, or ADDRESS:PORT/udp, that its sandboxes reach whatever else is forbidden to them. */
             openings?: string[];
         };
@@ -2574,7 +2576,7 @@ export interface components {
             /** @description By which the sandboxes know it; missing until the node has one. */
             address?: string;
         };
-        /** @description What is exposed to a network, and the network to. Each text is a node by name, id or address, whose processes reach the network's sandboxes, or HOST:PORT of any machine, the host a node or an address, with /udp after it for a port of UDP, which the sandboxes reach. */
+        /** @description What is exposed to a network, and the network to. Each text is a node by name, id or address, whose processes reach the network's sandboxes, or HOST:PORT of any machine, the host a node or an address, with /udp after it for a port of UDP, which the sandboxes reach, or network/NAME, whose members and these reach each other. */
         ChangeExposure: {
             /** @description What to expose. */
             expose?: string[];
@@ -2593,6 +2595,8 @@ export interface components {
             node_id: string;
             /** @description Its node does not answer; it runs on where only the daemon there has stopped. */
             silent?: boolean;
+            /** @description It is paused, or a virtual machine that is off: its name leads nowhere. */
+            paused?: boolean;
         };
         CreateNetwork: {
             /** @description 1 to 63 of a-z, 0-9 and '-'. */

@@ -432,7 +432,9 @@ type SetNetworksRequest struct {
 	// Nodes send each other packets as they are, by VXLAN. Nodes of earlier versions encrypt theirs, and reach nobody then.
 	Plain bool `protobuf:"varint,10,opt,name=plain,proto3" json:"plain,omitempty"`
 	// Nodes that have not answered since this server started: what was said before of their sandboxes holds. Nodes of earlier versions forget those.
-	Unheard       []string `protobuf:"bytes,11,rep,name=unheard,proto3" json:"unheard,omitempty"`
+	Unheard []string `protobuf:"bytes,11,rep,name=unheard,proto3" json:"unheard,omitempty"`
+	// Networks that reach each other. On nodes of earlier versions they do not.
+	Links         []*NetworkLink `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -544,6 +546,74 @@ func (x *SetNetworksRequest) GetUnheard() []string {
 	return nil
 }
 
+func (x *SetNetworksRequest) GetLinks() []*NetworkLink {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+// NetworkLink is two networks of a project whose members reach each other.
+type NetworkLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Project       string                 `protobuf:"bytes,1,opt,name=project,proto3" json:"project,omitempty"`
+	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
+	Other         string                 `protobuf:"bytes,3,opt,name=other,proto3" json:"other,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NetworkLink) Reset() {
+	*x = NetworkLink{}
+	mi := &file_agent_v1_agent_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NetworkLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NetworkLink) ProtoMessage() {}
+
+func (x *NetworkLink) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NetworkLink.ProtoReflect.Descriptor instead.
+func (*NetworkLink) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *NetworkLink) GetProject() string {
+	if x != nil {
+		return x.Project
+	}
+	return ""
+}
+
+func (x *NetworkLink) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *NetworkLink) GetOther() string {
+	if x != nil {
+		return x.Other
+	}
+	return ""
+}
+
 // NetworkMachine is a node whose processes reach the sandboxes of a network.
 type NetworkMachine struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -558,7 +628,7 @@ type NetworkMachine struct {
 
 func (x *NetworkMachine) Reset() {
 	*x = NetworkMachine{}
-	mi := &file_agent_v1_agent_proto_msgTypes[4]
+	mi := &file_agent_v1_agent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -570,7 +640,7 @@ func (x *NetworkMachine) String() string {
 func (*NetworkMachine) ProtoMessage() {}
 
 func (x *NetworkMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[4]
+	mi := &file_agent_v1_agent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -583,7 +653,7 @@ func (x *NetworkMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMachine.ProtoReflect.Descriptor instead.
 func (*NetworkMachine) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{4}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NetworkMachine) GetProject() string {
@@ -628,7 +698,7 @@ type NetworkOpening struct {
 
 func (x *NetworkOpening) Reset() {
 	*x = NetworkOpening{}
-	mi := &file_agent_v1_agent_proto_msgTypes[5]
+	mi := &file_agent_v1_agent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +710,7 @@ func (x *NetworkOpening) String() string {
 func (*NetworkOpening) ProtoMessage() {}
 
 func (x *NetworkOpening) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[5]
+	mi := &file_agent_v1_agent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +723,7 @@ func (x *NetworkOpening) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkOpening.ProtoReflect.Descriptor instead.
 func (*NetworkOpening) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{5}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NetworkOpening) GetProject() string {
@@ -697,7 +767,7 @@ type NetworkName struct {
 
 func (x *NetworkName) Reset() {
 	*x = NetworkName{}
-	mi := &file_agent_v1_agent_proto_msgTypes[6]
+	mi := &file_agent_v1_agent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +779,7 @@ func (x *NetworkName) String() string {
 func (*NetworkName) ProtoMessage() {}
 
 func (x *NetworkName) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[6]
+	mi := &file_agent_v1_agent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +792,7 @@ func (x *NetworkName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkName.ProtoReflect.Descriptor instead.
 func (*NetworkName) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{6}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NetworkName) GetProject() string {
@@ -765,7 +835,7 @@ type SetNetworksResponse struct {
 
 func (x *SetNetworksResponse) Reset() {
 	*x = SetNetworksResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[7]
+	mi := &file_agent_v1_agent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +847,7 @@ func (x *SetNetworksResponse) String() string {
 func (*SetNetworksResponse) ProtoMessage() {}
 
 func (x *SetNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[7]
+	mi := &file_agent_v1_agent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +860,7 @@ func (x *SetNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNetworksResponse.ProtoReflect.Descriptor instead.
 func (*SetNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{7}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetNetworksResponse) GetPublicKey() []byte {
@@ -825,7 +895,7 @@ type NetworkMember struct {
 
 func (x *NetworkMember) Reset() {
 	*x = NetworkMember{}
-	mi := &file_agent_v1_agent_proto_msgTypes[8]
+	mi := &file_agent_v1_agent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +907,7 @@ func (x *NetworkMember) String() string {
 func (*NetworkMember) ProtoMessage() {}
 
 func (x *NetworkMember) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[8]
+	mi := &file_agent_v1_agent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +920,7 @@ func (x *NetworkMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMember.ProtoReflect.Descriptor instead.
 func (*NetworkMember) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{8}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NetworkMember) GetSandboxId() string {
@@ -914,7 +984,7 @@ type NetworkPeer struct {
 
 func (x *NetworkPeer) Reset() {
 	*x = NetworkPeer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[9]
+	mi := &file_agent_v1_agent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +996,7 @@ func (x *NetworkPeer) String() string {
 func (*NetworkPeer) ProtoMessage() {}
 
 func (x *NetworkPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[9]
+	mi := &file_agent_v1_agent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +1009,7 @@ func (x *NetworkPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkPeer.ProtoReflect.Descriptor instead.
 func (*NetworkPeer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{9}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NetworkPeer) GetNodeId() string {
@@ -983,7 +1053,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_agent_v1_agent_proto_msgTypes[10]
+	mi := &file_agent_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1065,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[10]
+	mi := &file_agent_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1078,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{10}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Volume) GetId() string {
@@ -1067,7 +1137,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[11]
+	mi := &file_agent_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1149,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[11]
+	mi := &file_agent_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1162,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Storage) GetDriver() string {
@@ -1131,7 +1201,7 @@ type PutVolumeRequest struct {
 
 func (x *PutVolumeRequest) Reset() {
 	*x = PutVolumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[12]
+	mi := &file_agent_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1213,7 @@ func (x *PutVolumeRequest) String() string {
 func (*PutVolumeRequest) ProtoMessage() {}
 
 func (x *PutVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[12]
+	mi := &file_agent_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1226,7 @@ func (x *PutVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutVolumeRequest.ProtoReflect.Descriptor instead.
 func (*PutVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PutVolumeRequest) GetVolume() *Volume {
@@ -1197,7 +1267,7 @@ type PutVolumeResponse struct {
 
 func (x *PutVolumeResponse) Reset() {
 	*x = PutVolumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[13]
+	mi := &file_agent_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1279,7 @@ func (x *PutVolumeResponse) String() string {
 func (*PutVolumeResponse) ProtoMessage() {}
 
 func (x *PutVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[13]
+	mi := &file_agent_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1292,7 @@ func (x *PutVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutVolumeResponse.ProtoReflect.Descriptor instead.
 func (*PutVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutVolumeResponse) GetCopiedAt() *timestamppb.Timestamp {
@@ -1243,7 +1313,7 @@ type RemoveVolumeRequest struct {
 
 func (x *RemoveVolumeRequest) Reset() {
 	*x = RemoveVolumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[14]
+	mi := &file_agent_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1325,7 @@ func (x *RemoveVolumeRequest) String() string {
 func (*RemoveVolumeRequest) ProtoMessage() {}
 
 func (x *RemoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[14]
+	mi := &file_agent_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1338,7 @@ func (x *RemoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveVolumeRequest) GetVolumeId() string {
@@ -1293,7 +1363,7 @@ type RemoveVolumeResponse struct {
 
 func (x *RemoveVolumeResponse) Reset() {
 	*x = RemoveVolumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[15]
+	mi := &file_agent_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1375,7 @@ func (x *RemoveVolumeResponse) String() string {
 func (*RemoveVolumeResponse) ProtoMessage() {}
 
 func (x *RemoveVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[15]
+	mi := &file_agent_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1388,7 @@ func (x *RemoveVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 type ResizeVolumeRequest struct {
@@ -1331,7 +1401,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[16]
+	mi := &file_agent_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1413,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[16]
+	mi := &file_agent_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1426,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResizeVolumeRequest) GetVolumeId() string {
@@ -1381,7 +1451,7 @@ type ResizeVolumeResponse struct {
 
 func (x *ResizeVolumeResponse) Reset() {
 	*x = ResizeVolumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[17]
+	mi := &file_agent_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1463,7 @@ func (x *ResizeVolumeResponse) String() string {
 func (*ResizeVolumeResponse) ProtoMessage() {}
 
 func (x *ResizeVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[17]
+	mi := &file_agent_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1476,7 @@ func (x *ResizeVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 type ReleaseVolumeRequest struct {
@@ -1418,7 +1488,7 @@ type ReleaseVolumeRequest struct {
 
 func (x *ReleaseVolumeRequest) Reset() {
 	*x = ReleaseVolumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[18]
+	mi := &file_agent_v1_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1500,7 @@ func (x *ReleaseVolumeRequest) String() string {
 func (*ReleaseVolumeRequest) ProtoMessage() {}
 
 func (x *ReleaseVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[18]
+	mi := &file_agent_v1_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1513,7 @@ func (x *ReleaseVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReleaseVolumeRequest) GetVolumeId() string {
@@ -1461,7 +1531,7 @@ type ReleaseVolumeResponse struct {
 
 func (x *ReleaseVolumeResponse) Reset() {
 	*x = ReleaseVolumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[19]
+	mi := &file_agent_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1543,7 @@ func (x *ReleaseVolumeResponse) String() string {
 func (*ReleaseVolumeResponse) ProtoMessage() {}
 
 func (x *ReleaseVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[19]
+	mi := &file_agent_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1556,7 @@ func (x *ReleaseVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 type ProbeStorageRequest struct {
@@ -1503,7 +1573,7 @@ type ProbeStorageRequest struct {
 
 func (x *ProbeStorageRequest) Reset() {
 	*x = ProbeStorageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[20]
+	mi := &file_agent_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1585,7 @@ func (x *ProbeStorageRequest) String() string {
 func (*ProbeStorageRequest) ProtoMessage() {}
 
 func (x *ProbeStorageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[20]
+	mi := &file_agent_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1598,7 @@ func (x *ProbeStorageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeStorageRequest.ProtoReflect.Descriptor instead.
 func (*ProbeStorageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ProbeStorageRequest) GetStorage() *Storage {
@@ -1571,7 +1641,7 @@ type ProbeStorageResponse struct {
 
 func (x *ProbeStorageResponse) Reset() {
 	*x = ProbeStorageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[21]
+	mi := &file_agent_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1583,7 +1653,7 @@ func (x *ProbeStorageResponse) String() string {
 func (*ProbeStorageResponse) ProtoMessage() {}
 
 func (x *ProbeStorageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[21]
+	mi := &file_agent_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1596,7 +1666,7 @@ func (x *ProbeStorageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeStorageResponse.ProtoReflect.Descriptor instead.
 func (*ProbeStorageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProbeStorageResponse) GetBytesPerSecond() int64 {
@@ -1629,7 +1699,7 @@ type VolumeMount struct {
 
 func (x *VolumeMount) Reset() {
 	*x = VolumeMount{}
-	mi := &file_agent_v1_agent_proto_msgTypes[22]
+	mi := &file_agent_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1711,7 @@ func (x *VolumeMount) String() string {
 func (*VolumeMount) ProtoMessage() {}
 
 func (x *VolumeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[22]
+	mi := &file_agent_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1724,7 @@ func (x *VolumeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMount.ProtoReflect.Descriptor instead.
 func (*VolumeMount) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *VolumeMount) GetVolumeId() string {
@@ -1704,7 +1774,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	mi := &file_agent_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1786,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	mi := &file_agent_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1799,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -1769,7 +1839,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	mi := &file_agent_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1851,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	mi := &file_agent_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1864,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FetchRequest) GetImageDigest() string {
@@ -1865,7 +1935,7 @@ type FetchResponse struct {
 
 func (x *FetchResponse) Reset() {
 	*x = FetchResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[25]
+	mi := &file_agent_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +1947,7 @@ func (x *FetchResponse) String() string {
 func (*FetchResponse) ProtoMessage() {}
 
 func (x *FetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[25]
+	mi := &file_agent_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +1960,7 @@ func (x *FetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResponse.ProtoReflect.Descriptor instead.
 func (*FetchResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FetchResponse) GetMovedBytes() int64 {
@@ -1919,7 +1989,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[26]
+	mi := &file_agent_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2001,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[26]
+	mi := &file_agent_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2014,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StoreRequest) GetCheckpointId() string {
@@ -1970,7 +2040,7 @@ type StoreResponse struct {
 
 func (x *StoreResponse) Reset() {
 	*x = StoreResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[27]
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1982,7 +2052,7 @@ func (x *StoreResponse) String() string {
 func (*StoreResponse) ProtoMessage() {}
 
 func (x *StoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[27]
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2065,7 @@ func (x *StoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreResponse.ProtoReflect.Descriptor instead.
 func (*StoreResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StoreResponse) GetMovedBytes() int64 {
@@ -2028,7 +2098,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2040,7 +2110,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2053,7 +2123,7 @@ func (x *Parcel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parcel.ProtoReflect.Descriptor instead.
 func (*Parcel) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Parcel) GetSandbox() *Sandbox {
@@ -2134,7 +2204,7 @@ type DepartRequest struct {
 
 func (x *DepartRequest) Reset() {
 	*x = DepartRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2216,7 @@ func (x *DepartRequest) String() string {
 func (*DepartRequest) ProtoMessage() {}
 
 func (x *DepartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2229,7 @@ func (x *DepartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartRequest.ProtoReflect.Descriptor instead.
 func (*DepartRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DepartRequest) GetId() string {
@@ -2200,7 +2270,7 @@ type DepartResponse struct {
 
 func (x *DepartResponse) Reset() {
 	*x = DepartResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2282,7 @@ func (x *DepartResponse) String() string {
 func (*DepartResponse) ProtoMessage() {}
 
 func (x *DepartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2295,7 @@ func (x *DepartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartResponse.ProtoReflect.Descriptor instead.
 func (*DepartResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DepartResponse) GetParcel() *Parcel {
@@ -2259,7 +2329,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2341,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2354,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReceiveRequest) GetParcel() *Parcel {
@@ -2340,7 +2410,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2422,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2435,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReceiveResponse) GetSandbox() *Sandbox {
@@ -2402,7 +2472,7 @@ type ArriveRequest struct {
 
 func (x *ArriveRequest) Reset() {
 	*x = ArriveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2484,7 @@ func (x *ArriveRequest) String() string {
 func (*ArriveRequest) ProtoMessage() {}
 
 func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2497,7 @@ func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveRequest.ProtoReflect.Descriptor instead.
 func (*ArriveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ArriveRequest) GetId() string {
@@ -2461,7 +2531,7 @@ type ArriveResponse struct {
 
 func (x *ArriveResponse) Reset() {
 	*x = ArriveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2543,7 @@ func (x *ArriveResponse) String() string {
 func (*ArriveResponse) ProtoMessage() {}
 
 func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2556,7 @@ func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveResponse.ProtoReflect.Descriptor instead.
 func (*ArriveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ArriveResponse) GetSandbox() *Sandbox {
@@ -2514,7 +2584,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2596,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2609,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReturnRequest) GetId() string {
@@ -2566,7 +2636,7 @@ type ReturnResponse struct {
 
 func (x *ReturnResponse) Reset() {
 	*x = ReturnResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2648,7 @@ func (x *ReturnResponse) String() string {
 func (*ReturnResponse) ProtoMessage() {}
 
 func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2661,7 @@ func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnResponse.ProtoReflect.Descriptor instead.
 func (*ReturnResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReturnResponse) GetSandbox() *Sandbox {
@@ -2621,7 +2691,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2703,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2716,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForgetRequest) GetId() string {
@@ -2679,7 +2749,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2761,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2774,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForgetResponse) GetLoad() *Load {
@@ -2725,7 +2795,7 @@ type GuardRequest struct {
 
 func (x *GuardRequest) Reset() {
 	*x = GuardRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2807,7 @@ func (x *GuardRequest) String() string {
 func (*GuardRequest) ProtoMessage() {}
 
 func (x *GuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2820,7 @@ func (x *GuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardRequest.ProtoReflect.Descriptor instead.
 func (*GuardRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GuardRequest) GetId() string {
@@ -2782,7 +2852,7 @@ type GuardResponse struct {
 
 func (x *GuardResponse) Reset() {
 	*x = GuardResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +2864,7 @@ func (x *GuardResponse) String() string {
 func (*GuardResponse) ProtoMessage() {}
 
 func (x *GuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2807,7 +2877,7 @@ func (x *GuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardResponse.ProtoReflect.Descriptor instead.
 func (*GuardResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 // Checkpoint is what a node keeps of one moment of a sandbox.
@@ -2831,7 +2901,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +2913,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2926,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -2929,7 +2999,7 @@ type GuestSettings struct {
 
 func (x *GuestSettings) Reset() {
 	*x = GuestSettings{}
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2941,7 +3011,7 @@ func (x *GuestSettings) String() string {
 func (*GuestSettings) ProtoMessage() {}
 
 func (x *GuestSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2954,7 +3024,7 @@ func (x *GuestSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSettings.ProtoReflect.Descriptor instead.
 func (*GuestSettings) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GuestSettings) GetEnv() map[string]string {
@@ -2993,7 +3063,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3005,7 +3075,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3018,7 +3088,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PauseRequest) GetId() string {
@@ -3059,7 +3129,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3071,7 +3141,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3084,7 +3154,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PauseResponse) GetSandbox() *Sandbox {
@@ -3120,7 +3190,7 @@ type ResumeRequest struct {
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3202,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3215,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResumeRequest) GetId() string {
@@ -3202,7 +3272,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3284,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3297,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -3262,7 +3332,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3344,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3357,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -3320,7 +3390,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3402,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3415,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -3367,7 +3437,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3449,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3462,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -3426,7 +3496,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3508,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3521,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -3479,7 +3549,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3561,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3574,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -3529,7 +3599,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3611,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3624,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 type CancelBuildRequest struct {
@@ -3566,7 +3636,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3578,7 +3648,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3591,7 +3661,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -3609,7 +3679,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3691,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3704,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 type PutFileRequest struct {
@@ -3652,7 +3722,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3734,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3747,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -3719,7 +3789,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3731,7 +3801,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3744,7 +3814,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -3784,7 +3854,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3866,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +3879,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -3904,7 +3974,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3916,7 +3986,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,7 +3999,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 // ImageConfig is what the source of an image says of it that is not in its files, GuestSettings apart.
@@ -3946,7 +4016,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4028,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4041,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -4014,7 +4084,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4096,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4109,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -4070,7 +4140,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4152,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4165,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -4144,7 +4214,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4156,7 +4226,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4169,7 +4239,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -4251,7 +4321,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4263,7 +4333,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4276,7 +4346,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Sandbox) GetId() string {
@@ -4525,7 +4595,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4537,7 +4607,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4550,7 +4620,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -4620,7 +4690,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +4702,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +4715,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -4833,7 +4903,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4845,7 +4915,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4858,7 +4928,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -4884,7 +4954,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +4966,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +4979,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetRequest) GetId() string {
@@ -4928,7 +4998,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5010,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5023,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -4977,7 +5047,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +5059,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +5072,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *KillRequest) GetId() string {
@@ -5041,7 +5111,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5123,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5136,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 type SetTimeoutRequest struct {
@@ -5084,7 +5154,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5096,7 +5166,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5109,7 +5179,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -5149,7 +5219,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5161,7 +5231,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5174,7 +5244,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -5195,7 +5265,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5277,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5290,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -5261,7 +5331,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5273,7 +5343,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5286,7 +5356,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -5354,7 +5424,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5366,7 +5436,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5379,7 +5449,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -5400,7 +5470,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5482,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5495,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -5463,7 +5533,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5475,7 +5545,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5488,7 +5558,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -5535,7 +5605,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5617,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5630,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -5615,7 +5685,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5627,7 +5697,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5710,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -5797,7 +5867,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5809,7 +5879,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5822,7 +5892,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BuildStep) GetType() string {
@@ -5862,7 +5932,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5874,7 +5944,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5887,7 +5957,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -5910,7 +5980,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +5992,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +6005,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6000,7 +6070,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6082,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6025,7 +6095,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -6157,7 +6227,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6169,7 +6239,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6182,7 +6252,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -6207,7 +6277,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6219,7 +6289,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6232,7 +6302,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 type Load struct {
@@ -6254,7 +6324,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6266,7 +6336,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,7 +6349,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -6364,7 +6434,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x18\n" +
 	"\arelayed\x18\a \x01(\tR\arelayed\x123\n" +
 	"\alatency\x18\b \x01(\v2\x19.google.protobuf.DurationR\alatency\x12\x14\n" +
-	"\x05plain\x18\t \x01(\bR\x05plain\"\xa2\x03\n" +
+	"\x05plain\x18\t \x01(\bR\x05plain\"\xcf\x03\n" +
 	"\x12SetNetworksRequest\x12\x14\n" +
 	"\x05range\x18\x01 \x01(\tR\x05range\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
@@ -6377,7 +6447,12 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\trenew_key\x18\t \x01(\bR\brenewKey\x12\x14\n" +
 	"\x05plain\x18\n" +
 	" \x01(\bR\x05plain\x12\x18\n" +
-	"\aunheard\x18\v \x03(\tR\aunheard\"w\n" +
+	"\aunheard\x18\v \x03(\tR\aunheard\x12+\n" +
+	"\x05links\x18\f \x03(\v2\x15.agent.v1.NetworkLinkR\x05links\"W\n" +
+	"\vNetworkLink\x12\x18\n" +
+	"\aproject\x18\x01 \x01(\tR\aproject\x12\x18\n" +
+	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x14\n" +
+	"\x05other\x18\x03 \x01(\tR\x05other\"w\n" +
 	"\x0eNetworkMachine\x12\x18\n" +
 	"\aproject\x18\x01 \x01(\tR\aproject\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x17\n" +
@@ -6981,7 +7056,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),              // 0: agent.v1.CheckpointKind
 	(State)(0),                       // 1: agent.v1.State
@@ -6990,288 +7065,290 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*ListConnectionsResponse)(nil),  // 4: agent.v1.ListConnectionsResponse
 	(*NodeConnection)(nil),           // 5: agent.v1.NodeConnection
 	(*SetNetworksRequest)(nil),       // 6: agent.v1.SetNetworksRequest
-	(*NetworkMachine)(nil),           // 7: agent.v1.NetworkMachine
-	(*NetworkOpening)(nil),           // 8: agent.v1.NetworkOpening
-	(*NetworkName)(nil),              // 9: agent.v1.NetworkName
-	(*SetNetworksResponse)(nil),      // 10: agent.v1.SetNetworksResponse
-	(*NetworkMember)(nil),            // 11: agent.v1.NetworkMember
-	(*NetworkPeer)(nil),              // 12: agent.v1.NetworkPeer
-	(*Volume)(nil),                   // 13: agent.v1.Volume
-	(*Storage)(nil),                  // 14: agent.v1.Storage
-	(*PutVolumeRequest)(nil),         // 15: agent.v1.PutVolumeRequest
-	(*PutVolumeResponse)(nil),        // 16: agent.v1.PutVolumeResponse
-	(*RemoveVolumeRequest)(nil),      // 17: agent.v1.RemoveVolumeRequest
-	(*RemoveVolumeResponse)(nil),     // 18: agent.v1.RemoveVolumeResponse
-	(*ResizeVolumeRequest)(nil),      // 19: agent.v1.ResizeVolumeRequest
-	(*ResizeVolumeResponse)(nil),     // 20: agent.v1.ResizeVolumeResponse
-	(*ReleaseVolumeRequest)(nil),     // 21: agent.v1.ReleaseVolumeRequest
-	(*ReleaseVolumeResponse)(nil),    // 22: agent.v1.ReleaseVolumeResponse
-	(*ProbeStorageRequest)(nil),      // 23: agent.v1.ProbeStorageRequest
-	(*ProbeStorageResponse)(nil),     // 24: agent.v1.ProbeStorageResponse
-	(*VolumeMount)(nil),              // 25: agent.v1.VolumeMount
-	(*Peer)(nil),                     // 26: agent.v1.Peer
-	(*FetchRequest)(nil),             // 27: agent.v1.FetchRequest
-	(*FetchResponse)(nil),            // 28: agent.v1.FetchResponse
-	(*StoreRequest)(nil),             // 29: agent.v1.StoreRequest
-	(*StoreResponse)(nil),            // 30: agent.v1.StoreResponse
-	(*Parcel)(nil),                   // 31: agent.v1.Parcel
-	(*DepartRequest)(nil),            // 32: agent.v1.DepartRequest
-	(*DepartResponse)(nil),           // 33: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),           // 34: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),          // 35: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),            // 36: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),           // 37: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),            // 38: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),           // 39: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),            // 40: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),           // 41: agent.v1.ForgetResponse
-	(*GuardRequest)(nil),             // 42: agent.v1.GuardRequest
-	(*GuardResponse)(nil),            // 43: agent.v1.GuardResponse
-	(*Checkpoint)(nil),               // 44: agent.v1.Checkpoint
-	(*GuestSettings)(nil),            // 45: agent.v1.GuestSettings
-	(*PauseRequest)(nil),             // 46: agent.v1.PauseRequest
-	(*PauseResponse)(nil),            // 47: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),            // 48: agent.v1.ResumeRequest
-	(*ResumeResponse)(nil),           // 49: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),          // 50: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),         // 51: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),          // 52: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),         // 53: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),  // 54: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil), // 55: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),       // 56: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),      // 57: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),           // 58: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),          // 59: agent.v1.PutFileResponse
-	(*PushRequest)(nil),              // 60: agent.v1.PushRequest
-	(*PushResponse)(nil),             // 61: agent.v1.PushResponse
-	(*ImageConfig)(nil),              // 62: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),     // 63: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),    // 64: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                // 65: agent.v1.Resources
-	(*Sandbox)(nil),                  // 66: agent.v1.Sandbox
-	(*Ports)(nil),                    // 67: agent.v1.Ports
-	(*CreateRequest)(nil),            // 68: agent.v1.CreateRequest
-	(*CreateResponse)(nil),           // 69: agent.v1.CreateResponse
-	(*GetRequest)(nil),               // 70: agent.v1.GetRequest
-	(*GetResponse)(nil),              // 71: agent.v1.GetResponse
-	(*KillRequest)(nil),              // 72: agent.v1.KillRequest
-	(*KillResponse)(nil),             // 73: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),        // 74: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),       // 75: agent.v1.SetTimeoutResponse
-	(*MetricsRequest)(nil),           // 76: agent.v1.MetricsRequest
-	(*MetricSample)(nil),             // 77: agent.v1.MetricSample
-	(*MetricsResponse)(nil),          // 78: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),              // 79: agent.v1.LogsRequest
-	(*LogEntry)(nil),                 // 80: agent.v1.LogEntry
-	(*LogsResponse)(nil),             // 81: agent.v1.LogsResponse
-	(*BuildRequest)(nil),             // 82: agent.v1.BuildRequest
-	(*BuildStep)(nil),                // 83: agent.v1.BuildStep
-	(*BuildResponse)(nil),            // 84: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),          // 85: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),         // 86: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),    // 87: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),   // 88: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                     // 89: agent.v1.Load
-	nil,                              // 90: agent.v1.Storage.ParametersEntry
-	nil,                              // 91: agent.v1.FetchRequest.KeysEntry
-	nil,                              // 92: agent.v1.StoreRequest.KeysEntry
-	nil,                              // 93: agent.v1.ReceiveRequest.KeysEntry
-	nil,                              // 94: agent.v1.GuestSettings.EnvEntry
-	nil,                              // 95: agent.v1.ImageConfig.LabelsEntry
-	nil,                              // 96: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                              // 97: agent.v1.Sandbox.MetadataEntry
-	nil,                              // 98: agent.v1.CreateRequest.MetadataEntry
-	nil,                              // 99: agent.v1.CreateRequest.EnvEntry
-	nil,                              // 100: agent.v1.CreateRequest.KeysEntry
-	nil,                              // 101: agent.v1.LogEntry.FieldsEntry
-	nil,                              // 102: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),    // 103: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 104: google.protobuf.Duration
+	(*NetworkLink)(nil),              // 7: agent.v1.NetworkLink
+	(*NetworkMachine)(nil),           // 8: agent.v1.NetworkMachine
+	(*NetworkOpening)(nil),           // 9: agent.v1.NetworkOpening
+	(*NetworkName)(nil),              // 10: agent.v1.NetworkName
+	(*SetNetworksResponse)(nil),      // 11: agent.v1.SetNetworksResponse
+	(*NetworkMember)(nil),            // 12: agent.v1.NetworkMember
+	(*NetworkPeer)(nil),              // 13: agent.v1.NetworkPeer
+	(*Volume)(nil),                   // 14: agent.v1.Volume
+	(*Storage)(nil),                  // 15: agent.v1.Storage
+	(*PutVolumeRequest)(nil),         // 16: agent.v1.PutVolumeRequest
+	(*PutVolumeResponse)(nil),        // 17: agent.v1.PutVolumeResponse
+	(*RemoveVolumeRequest)(nil),      // 18: agent.v1.RemoveVolumeRequest
+	(*RemoveVolumeResponse)(nil),     // 19: agent.v1.RemoveVolumeResponse
+	(*ResizeVolumeRequest)(nil),      // 20: agent.v1.ResizeVolumeRequest
+	(*ResizeVolumeResponse)(nil),     // 21: agent.v1.ResizeVolumeResponse
+	(*ReleaseVolumeRequest)(nil),     // 22: agent.v1.ReleaseVolumeRequest
+	(*ReleaseVolumeResponse)(nil),    // 23: agent.v1.ReleaseVolumeResponse
+	(*ProbeStorageRequest)(nil),      // 24: agent.v1.ProbeStorageRequest
+	(*ProbeStorageResponse)(nil),     // 25: agent.v1.ProbeStorageResponse
+	(*VolumeMount)(nil),              // 26: agent.v1.VolumeMount
+	(*Peer)(nil),                     // 27: agent.v1.Peer
+	(*FetchRequest)(nil),             // 28: agent.v1.FetchRequest
+	(*FetchResponse)(nil),            // 29: agent.v1.FetchResponse
+	(*StoreRequest)(nil),             // 30: agent.v1.StoreRequest
+	(*StoreResponse)(nil),            // 31: agent.v1.StoreResponse
+	(*Parcel)(nil),                   // 32: agent.v1.Parcel
+	(*DepartRequest)(nil),            // 33: agent.v1.DepartRequest
+	(*DepartResponse)(nil),           // 34: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),           // 35: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),          // 36: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),            // 37: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),           // 38: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),            // 39: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),           // 40: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),            // 41: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),           // 42: agent.v1.ForgetResponse
+	(*GuardRequest)(nil),             // 43: agent.v1.GuardRequest
+	(*GuardResponse)(nil),            // 44: agent.v1.GuardResponse
+	(*Checkpoint)(nil),               // 45: agent.v1.Checkpoint
+	(*GuestSettings)(nil),            // 46: agent.v1.GuestSettings
+	(*PauseRequest)(nil),             // 47: agent.v1.PauseRequest
+	(*PauseResponse)(nil),            // 48: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),            // 49: agent.v1.ResumeRequest
+	(*ResumeResponse)(nil),           // 50: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),          // 51: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),         // 52: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),          // 53: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),         // 54: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),  // 55: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil), // 56: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),       // 57: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),      // 58: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),           // 59: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),          // 60: agent.v1.PutFileResponse
+	(*PushRequest)(nil),              // 61: agent.v1.PushRequest
+	(*PushResponse)(nil),             // 62: agent.v1.PushResponse
+	(*ImageConfig)(nil),              // 63: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),     // 64: agent.v1.DescribeImageRequest
+	(*DescribeImageResponse)(nil),    // 65: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                // 66: agent.v1.Resources
+	(*Sandbox)(nil),                  // 67: agent.v1.Sandbox
+	(*Ports)(nil),                    // 68: agent.v1.Ports
+	(*CreateRequest)(nil),            // 69: agent.v1.CreateRequest
+	(*CreateResponse)(nil),           // 70: agent.v1.CreateResponse
+	(*GetRequest)(nil),               // 71: agent.v1.GetRequest
+	(*GetResponse)(nil),              // 72: agent.v1.GetResponse
+	(*KillRequest)(nil),              // 73: agent.v1.KillRequest
+	(*KillResponse)(nil),             // 74: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),        // 75: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),       // 76: agent.v1.SetTimeoutResponse
+	(*MetricsRequest)(nil),           // 77: agent.v1.MetricsRequest
+	(*MetricSample)(nil),             // 78: agent.v1.MetricSample
+	(*MetricsResponse)(nil),          // 79: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),              // 80: agent.v1.LogsRequest
+	(*LogEntry)(nil),                 // 81: agent.v1.LogEntry
+	(*LogsResponse)(nil),             // 82: agent.v1.LogsResponse
+	(*BuildRequest)(nil),             // 83: agent.v1.BuildRequest
+	(*BuildStep)(nil),                // 84: agent.v1.BuildStep
+	(*BuildResponse)(nil),            // 85: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),          // 86: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),         // 87: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),    // 88: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),   // 89: agent.v1.RemoveTemplateResponse
+	(*Load)(nil),                     // 90: agent.v1.Load
+	nil,                              // 91: agent.v1.Storage.ParametersEntry
+	nil,                              // 92: agent.v1.FetchRequest.KeysEntry
+	nil,                              // 93: agent.v1.StoreRequest.KeysEntry
+	nil,                              // 94: agent.v1.ReceiveRequest.KeysEntry
+	nil,                              // 95: agent.v1.GuestSettings.EnvEntry
+	nil,                              // 96: agent.v1.ImageConfig.LabelsEntry
+	nil,                              // 97: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                              // 98: agent.v1.Sandbox.MetadataEntry
+	nil,                              // 99: agent.v1.CreateRequest.MetadataEntry
+	nil,                              // 100: agent.v1.CreateRequest.EnvEntry
+	nil,                              // 101: agent.v1.CreateRequest.KeysEntry
+	nil,                              // 102: agent.v1.LogEntry.FieldsEntry
+	nil,                              // 103: agent.v1.BuildRequest.RunEnvEntry
+	(*timestamppb.Timestamp)(nil),    // 104: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 105: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	103, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	104, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
-	11,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
-	12,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
-	9,   // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
-	7,   // 6: agent.v1.SetNetworksRequest.machines:type_name -> agent.v1.NetworkMachine
-	8,   // 7: agent.v1.SetNetworksRequest.openings:type_name -> agent.v1.NetworkOpening
-	14,  // 8: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	90,  // 9: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
-	13,  // 10: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	103, // 11: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
-	13,  // 12: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
-	14,  // 13: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	104, // 14: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
-	26,  // 15: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	65,  // 16: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	91,  // 17: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
-	44,  // 18: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	92,  // 19: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	66,  // 20: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
-	44,  // 21: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
-	45,  // 22: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	104, // 23: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	104, // 24: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	104, // 25: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
-	31,  // 26: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	89,  // 27: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
-	31,  // 28: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
-	26,  // 29: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	93,  // 30: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	66,  // 31: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 32: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	66,  // 33: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 34: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	66,  // 35: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 36: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	89,  // 37: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	0,   // 38: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	65,  // 39: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	103, // 40: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	45,  // 41: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	94,  // 42: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
-	0,   // 43: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	66,  // 44: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 45: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	104, // 46: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	66,  // 47: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 48: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	0,   // 49: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	44,  // 50: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	66,  // 51: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 52: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	45,  // 53: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	65,  // 54: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	62,  // 55: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	95,  // 56: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	62,  // 57: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	96,  // 58: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	65,  // 59: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	1,   // 60: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	65,  // 61: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	97,  // 62: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	103, // 63: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	103, // 64: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	103, // 65: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	0,   // 66: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	103, // 67: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	0,   // 68: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	104, // 69: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	104, // 70: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	67,  // 71: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	25,  // 72: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	65,  // 73: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	98,  // 74: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	99,  // 75: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	104, // 76: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	45,  // 77: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	0,   // 78: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	26,  // 79: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	67,  // 80: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	100, // 81: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	25,  // 82: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	66,  // 83: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 84: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	66,  // 85: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 86: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	66,  // 87: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	103, // 88: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	103, // 89: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	103, // 90: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	77,  // 91: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	103, // 92: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	103, // 93: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	101, // 94: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	80,  // 95: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	45,  // 96: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	83,  // 97: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	65,  // 98: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	62,  // 99: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	102, // 100: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	45,  // 101: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	104, // 102: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 103: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	80,  // 104: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	45,  // 105: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	44,  // 106: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	65,  // 107: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	62,  // 108: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	65,  // 109: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	65,  // 110: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	68,  // 111: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	70,  // 112: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	72,  // 113: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	74,  // 114: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	76,  // 115: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	79,  // 116: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	82,  // 117: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	85,  // 118: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	56,  // 119: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	58,  // 120: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	60,  // 121: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	87,  // 122: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	63,  // 123: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	46,  // 124: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	48,  // 125: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	50,  // 126: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	52,  // 127: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	54,  // 128: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	27,  // 129: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	29,  // 130: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	32,  // 131: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	34,  // 132: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	36,  // 133: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	38,  // 134: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	40,  // 135: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	42,  // 136: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	15,  // 137: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	17,  // 138: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	19,  // 139: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	21,  // 140: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	23,  // 141: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 142: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 143: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	69,  // 144: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	71,  // 145: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	73,  // 146: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	75,  // 147: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	78,  // 148: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	81,  // 149: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	84,  // 150: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	86,  // 151: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	57,  // 152: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	59,  // 153: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	61,  // 154: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	88,  // 155: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	64,  // 156: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	47,  // 157: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	49,  // 158: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	51,  // 159: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	53,  // 160: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	55,  // 161: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	28,  // 162: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	30,  // 163: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	33,  // 164: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	35,  // 165: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	37,  // 166: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	39,  // 167: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	41,  // 168: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	43,  // 169: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	16,  // 170: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	18,  // 171: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	20,  // 172: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	22,  // 173: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	24,  // 174: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	10,  // 175: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 176: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	144, // [144:177] is the sub-list for method output_type
-	111, // [111:144] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	104, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	105, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
+	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
+	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
+	8,   // 6: agent.v1.SetNetworksRequest.machines:type_name -> agent.v1.NetworkMachine
+	9,   // 7: agent.v1.SetNetworksRequest.openings:type_name -> agent.v1.NetworkOpening
+	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
+	15,  // 9: agent.v1.Volume.storage:type_name -> agent.v1.Storage
+	91,  // 10: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	14,  // 11: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
+	104, // 12: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	14,  // 13: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
+	15,  // 14: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
+	105, // 15: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	27,  // 16: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
+	66,  // 17: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	92,  // 18: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	45,  // 19: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	93,  // 20: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	67,  // 21: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	45,  // 22: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
+	46,  // 23: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
+	105, // 24: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	105, // 25: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	105, // 26: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	32,  // 27: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
+	90,  // 28: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	32,  // 29: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
+	27,  // 30: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
+	94,  // 31: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	67,  // 32: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 33: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	67,  // 34: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 35: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	67,  // 36: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 37: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	90,  // 38: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	0,   // 39: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
+	66,  // 40: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	104, // 41: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	46,  // 42: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	95,  // 43: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	0,   // 44: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
+	67,  // 45: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 46: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	105, // 47: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	67,  // 48: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 49: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	0,   // 50: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	45,  // 51: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	67,  // 52: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 53: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	46,  // 54: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	66,  // 55: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	63,  // 56: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	96,  // 57: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	63,  // 58: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	97,  // 59: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	66,  // 60: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	1,   // 61: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	66,  // 62: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	98,  // 63: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	104, // 64: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	104, // 65: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	104, // 66: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	0,   // 67: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	104, // 68: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	0,   // 69: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	105, // 70: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	105, // 71: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	68,  // 72: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	26,  // 73: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	66,  // 74: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	99,  // 75: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	100, // 76: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	105, // 77: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	46,  // 78: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	0,   // 79: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	27,  // 80: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	68,  // 81: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	101, // 82: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	26,  // 83: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	67,  // 84: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 85: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	67,  // 86: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	105, // 87: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	67,  // 88: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	104, // 89: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	104, // 90: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	104, // 91: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	78,  // 92: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	104, // 93: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	104, // 94: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	102, // 95: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	81,  // 96: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	46,  // 97: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	84,  // 98: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	66,  // 99: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	63,  // 100: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	103, // 101: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	46,  // 102: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	105, // 103: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	2,   // 104: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	81,  // 105: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	46,  // 106: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	45,  // 107: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	66,  // 108: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	63,  // 109: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	66,  // 110: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	66,  // 111: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	69,  // 112: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	71,  // 113: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	73,  // 114: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	75,  // 115: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	77,  // 116: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	80,  // 117: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	83,  // 118: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	86,  // 119: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	57,  // 120: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	59,  // 121: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	61,  // 122: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	88,  // 123: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	64,  // 124: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	47,  // 125: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	49,  // 126: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	51,  // 127: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	53,  // 128: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	55,  // 129: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	28,  // 130: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	30,  // 131: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	33,  // 132: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	35,  // 133: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	37,  // 134: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	39,  // 135: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	41,  // 136: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	43,  // 137: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 138: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 139: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 140: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 141: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 142: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 143: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 144: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	70,  // 145: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	72,  // 146: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	74,  // 147: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	76,  // 148: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	79,  // 149: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	82,  // 150: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	85,  // 151: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	87,  // 152: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	58,  // 153: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	60,  // 154: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	62,  // 155: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	89,  // 156: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	65,  // 157: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	48,  // 158: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	50,  // 159: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	52,  // 160: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	54,  // 161: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	56,  // 162: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	29,  // 163: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	31,  // 164: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	34,  // 165: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	36,  // 166: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	38,  // 167: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	40,  // 168: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	42,  // 169: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	44,  // 170: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 171: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 172: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 173: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 174: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 175: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 176: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 177: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	145, // [145:178] is the sub-list for method output_type
+	112, // [112:145] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -7279,14 +7356,14 @@ func file_agent_v1_agent_proto_init() {
 	if File_agent_v1_agent_proto != nil {
 		return
 	}
-	file_agent_v1_agent_proto_msgTypes[45].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[46].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
