@@ -101,6 +101,9 @@ func TestRulesAreListed(t *testing.T) {
 	must(t, m.SetExposure(Exposure{
 		Own: own, Machines: map[netip.Addr][]string{own: {":x"}}, Openings: []Opening{{Network: ":x", To: netip.MustParseAddrPort(outsideAddr + ":80")}},
 	}))
+	if intact, err := m.fw.intact(); !intact {
+		t.Errorf("the table does not count as intact: %v", err)
+	}
 	if out := nft(t, "list ruleset\n"); !strings.Contains(out, "@"+setOpenings) || strings.Contains(out, "Error") {
 		t.Errorf("listed:\n%s", out)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables"
 	mdlayher "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -222,25 +223,41 @@ func (f *firewall) addSets(c *nftables.Conn) error {
 	return errors.Join(f.addPlaces(c), f.addExposure(c))
 }
 
-// intact reports whether the table stands in the kernel with all its chains and rules.
+// intact reports whether the table stands in the kernel with all its chains and rules. They are counted, not decoded: google/nftables cannot read the
+// direction of a ct expression.
 func (f *firewall) intact() (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.dial(); err != nil {
-		return false, err
+	var conn *mdlayher.Conn
+	if err := inNamespace(f.host, func() (err error) { conn, err = mdlayher.Dial(unix.NETLINK_NETFILTER, nil); return err }); err != nil {
+		return false, fmt.Errorf("open nftables: %w", err)
 	}
+	defer func() { _ = conn.Close() }() // nothing was changed
 	for _, ch := range f.rules.chains() {
-		t := f.rules.tableRef()
-		got, err := f.conn.GetRules(t, &nftables.Chain{Name: ch.name, Table: t})
+		got, err := countRules(conn, f.rules.plan.table(), ch.name)
 		if err != nil {
-			f.hangUp()
 			return false, fmt.Errorf("list rules of chain %s: %w", ch.name, err)
 		}
-		if len(got) != len(ch.rules) {
+		if got != len(ch.rules) {
 			return false, nil
 		}
 	}
 	return true, nil
+}
+
+func countRules(conn *mdlayher.Conn, table, chain string) (int, error) {
+	which := mdlayher.NewAttributeEncoder()
+	which.String(unix.NFTA_RULE_TABLE, table)
+	which.String(unix.NFTA_RULE_CHAIN, chain)
+	attributes, err := which.Encode()
+	if err != nil {
+		return 0, err
+	}
+	rules, err := conn.Execute(mdlayher.Message{
+		Header: mdlayher.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETRULE, Flags: mdlayher.Request | mdlayher.Dump},
+		Data:   append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, attributes...),
+	})
+	return len(rules), err
 }
 
 // remove deletes the table; one that is not there is no error.
