@@ -135,7 +135,7 @@ func others(b *testing.B, tree string) []*peer {
 	}
 	if podman, err := exec.LookPath("podman"); err == nil {
 		all = append(all, &peer{name: "podman", run: func(int) error {
-			return said(exec.Command(podman, "run", "--rm", "--network=none", "--rootfs", tree, "/bin/sh", "-c", "true"))
+			return said(exec.Command(podman, "run", "--rm", "--network=none", "--ulimit=nofile=1024", "--ulimit=nproc=1024", "--rootfs", tree, "/bin/sh", "-c", "true"))
 		}})
 	}
 	return all
