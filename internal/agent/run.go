@@ -57,7 +57,7 @@ func (a *Agent) observe(at time.Time) *agenda.State {
 	s.Garbage = a.artifacts.observeGarbage()
 	s.Sandboxes = a.observeSandboxes(at)
 	s.Pools, s.Parking = a.pools.Observe(), a.guests.lots.State()
-	if len(s.Pools) > 0 || s.Parking.All > 0 || slices.ContainsFunc(s.Sandboxes, func(b agenda.SandboxState) bool { return b.Stands }) {
+	if len(s.Pools) > 0 || s.Parking.Want > 0 || slices.ContainsFunc(s.Sandboxes, func(b agenda.SandboxState) bool { return b.Stands }) {
 		s.Pressure = a.pressure.Now(at, c.MemoryPressure)
 	}
 	for i := range s.Pools {

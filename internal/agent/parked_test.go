@@ -1,0 +1,50 @@
+package agent
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/engine"
+)
+
+// parkingEngine counts the processes that wait for a guest.
+type parkingEngine struct {
+	engine.Engine
+	made, waiting atomic.Int64
+}
+
+func (e *parkingEngine) Park(context.Context, int64) error {
+	<-time.After(50 * time.Millisecond)
+	e.made.Add(1)
+	e.waiting.Add(1)
+	return nil
+}
+
+func (e *parkingEngine) Parked(int64) int       { return int(e.waiting.Load()) }
+func (e *parkingEngine) ParkedBytes() int64     { return 0 }
+func (e *parkingEngine) Unpark(context.Context) { e.waiting.Store(0) }
+
+func TestNothingIsParkedWhileMemoryIsShort(t *testing.T) {
+	bubble(t, func(m *machine) {
+		var short atomic.Bool
+		parking := &parkingEngine{}
+		m.cfg.MemoryPressure = short.Load
+		m.engine = func(e engine.Engine) engine.Engine { parking.Engine = e; return parking }
+		n := m.boot()
+		n.create()
+		<-time.After(time.Second)
+		before := parking.made.Load()
+		short.Store(true)
+		<-time.After(2 * maxRetryWait)
+		if made, waiting := parking.made.Load()-before, parking.waiting.Load(); before == 0 || made != 0 || waiting != 0 {
+			m.t.Errorf("%d waited; while memory was short %d were made, and %d are left", before, made, waiting)
+		}
+		short.Store(false)
+		<-time.After(2 * maxRetryWait)
+		if waiting := parking.waiting.Load(); waiting != before {
+			m.t.Errorf("%d wait once there is memory again, want %d", waiting, before)
+		}
+	})
+}
