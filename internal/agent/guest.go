@@ -151,16 +151,20 @@ func (gs *guests) awaitGuest(ctx context.Context, in *instance) (*guestConn, err
 var errSilent = errors.New("the guest did not answer")
 
 // tryGuest asks once whether the agent inside is there. A lost SYN would be sent again after a second only, so the first
-// tries are short; on a busy machine the later ones give it more time.
+// tries are short; on a busy machine the later ones give it more time. An agent that has taken the connection is waited for: it would still
+// work on what was given up.
 func (gs *guests) tryGuest(ctx context.Context, in *instance, try int) (*guestConn, error) {
-	return gs.askGuest(ctx, in, min(2*time.Second, 50*time.Millisecond<<min(try/4, 6)))
+	const longest = 2 * time.Second
+	return gs.askGuest(ctx, in, min(longest, 50*time.Millisecond<<min(try/4, 6)), longest)
 }
 
 // askGuest asks the agent inside whether it is there, and returns the connection on which it answered.
-func (gs *guests) askGuest(ctx context.Context, in *instance, timeout time.Duration) (*guestConn, error) {
+func (gs *guests) askGuest(ctx context.Context, in *instance, toConnect, timeout time.Duration) (*guestConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	g, err := gs.connectGuest(ctx, in)
+	connecting, connected := context.WithTimeout(ctx, toConnect)
+	g, err := gs.connectGuest(connecting, in)
+	connected()
 	if err != nil {
 		return nil, err
 	}

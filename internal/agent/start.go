@@ -337,7 +337,7 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 	}
 	r := in.record()
 	line := journal.Line{Time: now(), Level: "info", Message: "sandbox adopted after a restart of the node"}
-	if g, err := gs.askGuest(ctx, in, adoptTimeout); err != nil {
+	if g, err := gs.askGuest(ctx, in, adoptTimeout, adoptTimeout); err != nil {
 		// It may be busy. It is somebody's, so it is kept.
 		line.Level, line.Message = "warn", line.Message+fmt.Sprintf(", but the agent inside does not answer: %v", err)
 		gs.log.WarnContext(ctx, "adopted sandbox does not answer", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))

@@ -65,7 +65,7 @@ func (ps *pools) adoptWarm(ctx context.Context, in *instance) error {
 	if err := ps.guests.adoptNetwork(ctx, in); err != nil {
 		return err
 	}
-	g, err := ps.guests.askGuest(ctx, in, adoptTimeout)
+	g, err := ps.guests.askGuest(ctx, in, adoptTimeout, adoptTimeout)
 	if err != nil {
 		return err
 	}
