@@ -89,9 +89,9 @@ kernels: ## run the engine's suite on virtual machines, which takes minutes (roo
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -tags emulated -timeout 40m ./internal/engine/qemu
 
 .PHONY: vms vms-random
-vms: build ## make an image of Debian's packages and start a virtual machine from it, which takes minutes (root)
+vms: build ## try virtual machines of Debian's packages, in networks, and with moves and nodes that fail, which takes minutes (root)
 	@$(SUDO) test/script/install-deps test
-	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -tags emulated -timeout 60m -run TestDebianImage ./test/hosts
+	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -tags emulated -timeout 60m -run 'TestDebianImage|TestNetworkOfVM|TestClusterVMMoveFaults|TestClusterVMNodeKilled' ./test/hosts
 
 vms-random: ## do whatever comes to mind with virtual machines for TIME, and compare them with a model; SEED repeats a run (root)
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -timeout 24h -run TestRandom ./internal/vm -random.for $(or $(TIME),10m) -random.seed $(or $(SEED),0)
@@ -103,7 +103,7 @@ machines:
 package-machine: machines package ## run the packages in emulated machines: under systemd, and on arm64, which takes minutes (root)
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -tags emulated -timeout 30m -run 'TestThePackageOnACleanMachine|TestInstallUnderSystemd|TestSandboxOnArm64' ./test/install
 
-servers: ## try the storage drivers with NFS and GlusterFS servers, in machines of their own, which takes minutes (root)
+servers: build ## run sandboxes on real NFS, GlusterFS and Ceph servers, which takes a quarter of an hour (root)
 	@$(SUDO) test/script/install-deps test
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -tags emulated -timeout 80m ./test/servers
 
