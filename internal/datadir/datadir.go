@@ -36,7 +36,7 @@ func Listen(ctx context.Context, path string) (net.Listener, error) {
 
 // IsServer reports whether a server, alone or within `cloister up`, has kept something in the data directory.
 func IsServer(dataDir string) bool {
-	info, err := os.Stat(filepath.Join(dataDir, "server")) //nolint:gosec // the operator names the directory
+	info, err := os.Stat(filepath.Join(dataDir, "server"))
 	return err == nil && info.IsDir()
 }
 

@@ -45,8 +45,8 @@ func comeBackBy(ctx context.Context, id *auth.Identity, server string, cert []by
 	settings.Certificates = nil // no handshake takes it
 	transport := &http.Transport{TLSClientConfig: settings, ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
-	client := clusterv1connect.NewJoinServiceClient(&http.Client{Transport: transport}, "https://"+server)
-	resp, err := client.Readmit(ctx, &clusterv1.ReadmitRequest{Certificate: cert, CertificateRequest: request.DER})
+	joins := clusterv1connect.NewJoinServiceClient(&http.Client{Transport: transport}, "https://"+server)
+	resp, err := joins.Readmit(ctx, &clusterv1.ReadmitRequest{Certificate: cert, CertificateRequest: request.DER})
 	if err != nil {
 		return fmt.Errorf("come back by way of %s: %w", server, joinError(err))
 	}

@@ -16,7 +16,7 @@ type VMCredential struct {
 	CreatedBy string `json:"created_by,omitempty"`
 }
 
-const vmCredentialForm pattern = `^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`
+const vmCredentialForm pattern = `^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$` //nolint:gosec // the form of their names
 
 // CheckVMCredentialName refuses what cannot be the name of a credential. Errors: ErrInvalid.
 func CheckVMCredentialName(name string) error {

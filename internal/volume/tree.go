@@ -197,7 +197,15 @@ func (q *request) takeTree() error {
 	} else if st, ok := info.Sys().(*syscall.Stat_t); ok && !exact {
 		t.like = st
 	}
-	from := tar.NewReader(q.r.Body)
+	if err := t.takeAll(tar.NewReader(q.r.Body)); err != nil {
+		return err
+	}
+	q.w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// takeAll takes the files of a stream and puts them on the disk: who has sent them may delete them then.
+func (t *treeTaker) takeAll(from *tar.Reader) error {
 	for {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {
@@ -211,15 +219,11 @@ func (q *request) takeTree() error {
 		}
 	}
 	for _, d := range slices.Backward(t.dirs) {
-		if err := top.Chtimes(d.Name, d.ModTime, d.ModTime); err != nil {
+		if err := t.root.Chtimes(d.Name, d.ModTime, d.ModTime); err != nil {
 			return err
 		}
 	}
-	if err := flushTree(top); err != nil { // who has sent them may delete them now
-		return err
-	}
-	q.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return flushTree(t.root)
 }
 
 // makeOne makes a directory, unless there is one.

@@ -32,7 +32,7 @@ type Audit struct {
 // Routes returns the API's operations. Without an audit record those that read it say so.
 func Routes(c *controlplane.Server, record Audit) []exchange.Route {
 	s := &server{Server: c, audit: record}
-	return append(slices.Concat(s.peopleRoutes(), s.volumeRoutes(), s.storageRoutes(), s.certificateRoutes(), s.networkRoutes(), s.vmRoutes(), s.imageRoutes(), s.insideRoutes(), s.workshopRoutes()), []exchange.Route{
+	return append(slices.Concat(s.peopleRoutes(), s.memberRoutes(), s.volumeRoutes(), s.storageRoutes(), s.certificateRoutes(), s.networkRoutes(), s.vmRoutes(), s.imageRoutes(), s.insideRoutes(), s.workshopRoutes()), []exchange.Route{
 		{Method: "GET", Path: "/v1/openapi.json", Handle: serveOpenAPI},
 		{Method: "GET", Path: "/v1/status", Handle: s.status},
 		{Method: "GET", Path: "/v1/watch", Handle: s.watch},
@@ -84,14 +84,20 @@ func Routes(c *controlplane.Server, record Audit) []exchange.Route {
 		{Method: "GET", Path: "/v1/projects/{name}", Handle: s.getProject},
 		{Method: "PATCH", Path: "/v1/projects/{name}", Handle: s.updateProject},
 		{Method: "DELETE", Path: "/v1/projects/{name}", Handle: s.deleteProject},
-		{Method: "GET", Path: "/v1/tokens", Handle: s.listTokens},
-		{Method: "POST", Path: "/v1/tokens", Handle: s.createToken},
-		{Method: "DELETE", Path: "/v1/tokens/{id}", Handle: s.revokeToken},
-		{Method: "GET", Path: "/v1/members", Handle: s.listMembers},
 		{Method: "GET", Path: "/v1/events", Handle: s.events},
 		{Method: "GET", Path: "/v1/audit", Handle: s.listAudit},
 		{Method: "GET", Path: "/v1/audit/verify", Handle: s.verifyAudit},
 	}...)
+}
+
+// memberRoutes are those about the machines that have joined, and the tokens by which they do.
+func (s *server) memberRoutes() []exchange.Route {
+	return []exchange.Route{
+		{Method: "GET", Path: "/v1/tokens", Handle: s.listTokens},
+		{Method: "POST", Path: "/v1/tokens", Handle: s.createToken},
+		{Method: "DELETE", Path: "/v1/tokens/{id}", Handle: s.revokeToken},
+		{Method: "GET", Path: "/v1/members", Handle: s.listMembers},
+	}
 }
 
 // peopleRoutes are those about users, who they are and how they sign in, and about the webhooks that they make.

@@ -114,7 +114,7 @@ const serverNote = "server-%d-%d"
 func noteServer(bundle string, pid int) error {
 	p, err := openProcess(pid, 0)
 	if err != nil {
-		return nil //nolint:nilerr // it has ended with its guest, which says why
+		return nil // it has ended with its guest, which says why
 	}
 	defer p.Close()
 	return os.WriteFile(filepath.Join(bundle, fmt.Sprintf(serverNote, pid, p.Start)), nil, fileMode)

@@ -30,7 +30,7 @@ func TestDrivers(t *testing.T) {
 	c := newCluster(t, "../../fstest", "--storage-dirs", filepath.Dir(large), "--storage-plugins", plugins,
 		"--s3-endpoint", "http://"+bucket, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret")
 	c.ServeBucket(bucket)
-	for _, class := range []string{"local", c.class(t, "bucket bucket")} {
+	for _, class := range []string{"local", c.class(t, "bucket bucket")} { //nolint:dupword // name and driver
 		t.Run(class, func(t *testing.T) {
 			c.likeADisk(t, class, nil, nil)
 			c.shared(t, class, nil, nil)
@@ -38,14 +38,14 @@ func TestDrivers(t *testing.T) {
 		})
 	}
 	t.Run("exec", func(t *testing.T) {
-		class := c.class(t, "exec exec plugin=directories root="+large)
+		class := c.class(t, "exec exec plugin=directories root="+large) //nolint:dupword // as above
 		c.likeADisk(t, class, c.one, c.two)
 		c.shared(t, class, nil, nil)
 		c.full(t, c.class(t, "small-exec exec plugin=directories root="+little), 0, "fill")
 	})
 	t.Run("loss of power", func(t *testing.T) { c.losePower(t, failing) })
 	t.Run("path", func(t *testing.T) {
-		class := c.class(t, "path path dir="+large)
+		class := c.class(t, "path path dir="+large) //nolint:dupword // as above
 		c.likeADisk(t, class, c.one, c.two)
 		c.shared(t, class, c.one, c.two)
 		c.full(t, c.class(t, "small-path path dir="+little), 0, "fill")

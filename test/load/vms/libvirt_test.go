@@ -17,11 +17,11 @@ import (
 // confine runs libvirtd and a virsh in namespaces of their own, where the packages lie over /usr and all that they write is in the working directory or
 // in memory. Its settings leave out all that slows a start down: no security driver, control group, namespace or log daemon.
 const confine = `set -e
-mount -t proc proc /proc
-mount -t overlay overlay -o "lowerdir=$0" /usr
+mount -t proc none /proc
+mount -t overlay none -o "lowerdir=$0" /usr
 mkdir etc work
-mount -t overlay overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/work" /etc
-for dir in /run /var/lib /var/log /var/cache /sys/fs/cgroup; do mount -t tmpfs tmpfs $dir; done
+mount -t overlay none -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/work" /etc
+for dir in /run /var/lib /var/log /var/cache /sys/fs/cgroup; do mount -t tmpfs none $dir; done
 echo libvirt-qemu:x:64055:64055::/:/bin/false >>/etc/passwd
 echo libvirt-qemu:x:64055: >>/etc/group
 mkdir -p /etc/libvirt /var/log/libvirt
@@ -48,11 +48,12 @@ type libvirt struct {
 
 func startLibvirt(b *testing.B, image, accel string) *libvirt {
 	b.Helper()
-	dir, layers := b.TempDir(), ""
+	dir := b.TempDir()
+	var layers []string
 	for line := range strings.Lines(emulator.Output(b, dir, "apt-get", "--simulate", "--reinstall", "--no-install-recommends", "install", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients")) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "Inst" {
 			root := emulator.Package(b, "amd64", f[1])
-			layers += filepath.Join(root, "usr") + ":"
+			layers = append(layers, filepath.Join(root, "usr"))
 		}
 	}
 	emulator.Output(b, dir, "qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", image, "disk", "1G")
@@ -60,7 +61,7 @@ func startLibvirt(b *testing.B, image, accel string) *libvirt {
 	if err := os.WriteFile(filepath.Join(dir, "one.xml"), fmt.Appendf(nil, domain, kind, filepath.Join(dir, "disk")), 0o600); err != nil {
 		b.Fatal(err)
 	}
-	cmd := exec.CommandContext(b.Context(), "sh", "-c", confine, layers+"/usr")
+	cmd := exec.CommandContext(b.Context(), "sh", "-c", confine, strings.Join(append(layers, "/usr"), ":"))
 	cmd.Dir, cmd.Env = dir, []string{"PATH=/usr/sbin:/usr/bin", "HOME=" + dir}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC, Unshareflags: syscall.CLONE_NEWNS}
 	in, err := cmd.StdinPipe()
