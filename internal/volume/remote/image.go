@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -168,13 +169,27 @@ func (im *Images) Remove(ctx context.Context, id, keptAs string) error {
 			}
 			return err
 		}
-		if keptAs != "" {
-			_, err := i.run(ctx, "rename", "--", i.name(id), i.name(keptAs))
-			return err
+		_, err := i.run(ctx, "rename", "--", i.name(id), i.name(cmp.Or(keptAs, removed+id)))
+		if err == nil && keptAs == "" {
+			im.mounts.Begin(im.source, func() { i.sweep(context.WithoutCancel(ctx)) })
 		}
-		_, err := i.run(ctx, "rm", "--no-progress", "--", i.name(id))
 		return err
 	})
+}
+
+// removed begins the names of images that are being deleted. That takes a request for each 4 MiB of their size, written or not: nobody waits for it.
+const removed = "cloister-removed-"
+
+// sweep deletes them. What it leaves, the next removal finds.
+func (i *image) sweep(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, longest)
+	defer cancel()
+	names, _ := i.run(ctx, "ls", "--", i.pool) // see above
+	for name := range strings.SplitSeq(names, "\n") {
+		if strings.HasPrefix(name, removed) {
+			_, _ = i.run(ctx, "rm", "--no-progress", "--", i.name(name)) // likewise
+		}
+	}
 }
 
 // Resize gives an image more room, and its file system with it.

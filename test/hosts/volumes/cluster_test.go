@@ -2,6 +2,7 @@
 package volumes_test
 
 import (
+	"cmp"
 	"path/filepath"
 	"testing"
 
@@ -16,6 +17,8 @@ type cluster struct {
 	*harness.Cluster
 	one, two *harness.Machine
 	conn     *reach.Conn
+	// size is that of volumes that are given none.
+	size int64
 }
 
 // newCluster starts one whose sandboxes have the program fstest, which is given as harness.Tree takes it.
@@ -49,6 +52,7 @@ func (c *cluster) class(t *testing.T, text string) string {
 func (c *cluster) volume(t *testing.T, v client.CreateVolume) string {
 	t.Helper()
 	v.Name = "test-" + string(sandbox.NewVolumeID())
+	v.SizeBytes = cmp.Or(v.SizeBytes, c.size)
 	_, err := c.conn.API.CreateVolume(t.Context(), v)
 	must(t, err)
 	return v.Name

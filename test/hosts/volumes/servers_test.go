@@ -75,18 +75,26 @@ func TestCeph(t *testing.T) {
 		}
 	})
 	c := withServers(t)
-	t.Run("RBD", func(t *testing.T) {
-		class := c.class(t, "disks ceph monitors=10.97.0.1 user=disks secret=disks pool=disks")
-		c.full(t, class, small, "fill")
-		c.shared(t, class, nil, nil)
-		c.likeADisk(t, class, c.one, c.two)
-		c.volume(t, client.CreateVolume{Class: class, SizeBytes: small}) // is there when the machines are purged
-	})
+	files := func(t *testing.T, name string) string {
+		t.Helper()
+		return c.class(t, name+" ceph monitors=10.97.0.1 user=files secret=files filesystem=files")
+	}
 	t.Run("CephFS", func(t *testing.T) {
-		class := c.class(t, "files ceph monitors=10.97.0.1 user=files secret=files filesystem=files")
+		class := files(t, "files")
 		c.shared(t, class, c.one, c.two)
 		c.full(t, class, small, "overflow")
 		c.likeADisk(t, class, c.one, c.two)
-		c.fenced(t, class)
 	})
+	t.Run("RBD", func(t *testing.T) {
+		class := c.class(t, "disks ceph monitors=10.97.0.1 user=disks secret=disks pool=disks")
+		sized := *c
+		sized.size = 4 * small // large ones take an emulated machine minutes to delete
+		sized.full(t, class, small, "fill")
+		sized.shared(t, class, nil, nil)
+		sized.likeADisk(t, class, c.one, c.two)
+		shell(t, `timeout 60 sh -ec 'while left=$(rbd --id disks --keyfile /secrets/disks ls disks) || exit 1; [ "$left" ]; do sleep 1; done'`)
+		sized.volume(t, client.CreateVolume{Class: class}) // is there when the machines are purged
+		must(t, c.conn.API.RemoveVolume(t.Context(), c.volume(t, client.CreateVolume{Class: class})))
+	})
+	t.Run("CephFS after a death", func(t *testing.T) { c.fenced(t, files(t, "fenced")) })
 }
