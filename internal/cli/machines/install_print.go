@@ -117,7 +117,7 @@ func (mc machineCommands) welcomeAgain(ctx context.Context, cn *reach.Conn, st c
 	if err != nil {
 		return cn.Check(err)
 	}
-	ports, domain := mc.clusterPort()
+	ports, overlay, domain := mc.clusterPort()
 	own := len(ports)
 	for _, n := range nodes {
 		if n.Address != "" {
@@ -126,11 +126,25 @@ func (mc machineCommands) welcomeAgain(ctx context.Context, cn *reach.Conn, st c
 	}
 	if len(ports) == own { // nobody else is there
 		ports = nil
+	} else if overlay != "" {
+		ports = append(ports, overlayPorts(nodes, overlay)...)
 	}
 	welcome(mc.Out, &fleet.Outcome{
 		Command: fleet.CommandOf(install.ReadSystem()), APIURL: st.APIURL, KeyFile: filepath.Join(mc.Target.DataDir, "admin.key"), Ports: ports, Domain: domain,
 	})
 	return nil
+}
+
+// overlayPorts says what each node has to let in for networks between sandboxes.
+func overlayPorts(nodes []client.Node, port string) (ports []string) {
+	for _, n := range nodes {
+		where := n.Name
+		if host, _, err := net.SplitHostPort(n.Address); err == nil {
+			where += " (" + host + ")"
+		}
+		ports = append(ports, fleet.OpenOverlay(where, port, install.System{}))
+	}
+	return ports
 }
 
 // checkReady refuses to call a cluster ready that makes no sandbox yet.
@@ -146,23 +160,20 @@ func checkReady(st *client.Status, all []client.Template) error {
 	return nil
 }
 
-// clusterPort says where this server takes other machines, and which domain it has, as its settings have it.
-func (mc machineCommands) clusterPort() (ports []string, domain string) {
+// clusterPort says where this server takes other machines, the port of networks between sandboxes, and which domain it has, as its settings have it.
+func (mc machineCommands) clusterPort() (ports []string, overlay, domain string) {
 	flags := pflag.NewFlagSet("welcome", pflag.ContinueOnError)
 	config.Flags(flags)
 	cfg, err := config.Load(flags, withSettingsFile(mc.Environ, settingsFile))
 	if err != nil {
-		return nil, "" // the daemon runs by settings that this command was not given
+		return nil, "", "" // the daemon runs by settings that this command was not given
 	}
-	_, overlay, _ := net.SplitHostPort(cfg.OverlayAddr) // it was checked with the settings
-	ports = []string{
-		fleet.OpenPort(cmp.Or(cfg.NodeName, "server"), cmp.Or(cfg.ClusterAdvertise, cfg.ClusterAddr), install.ReadSystem()),
-		fleet.OpenOverlay("each node", overlay, install.ReadSystem()),
-	}
+	_, overlay, _ = net.SplitHostPort(cfg.OverlayAddr) // it was checked with the settings
+	ports = []string{fleet.OpenPort(cmp.Or(cfg.NodeName, "server"), cmp.Or(cfg.ClusterAdvertise, cfg.ClusterAddr), install.ReadSystem())}
 	if _, port, err := net.SplitHostPort(cfg.MemberAddr); err == nil && launch.WasLaunched(mc.Target.DataDir) {
 		ports = append(ports, "each machine: TCP and UDP "+port+" from the other machines")
 	}
-	return ports, cfg.Domain
+	return ports, overlay, cfg.Domain
 }
 
 const menu = `1) All-in-one   this machine alone
