@@ -29,7 +29,9 @@ const (
 	portTime     = 5 * time.Second
 	// proxyTime is how long a proxy may take to report that was just started.
 	proxyTime = 10 * time.Second
-	lifetime  = 120 // seconds, should this program be killed
+	// firstStartTime is the same for a node that has joined and never registered.
+	firstStartTime = 20 * time.Second
+	lifetime       = 120 // seconds, should this program be killed
 )
 
 // Run tries the machine behind a connection: a member says whether its server knows it, a server has each of its nodes tried.
@@ -41,7 +43,7 @@ func Run(ctx context.Context, cn *reach.Conn, notify func(step string)) ([]insta
 	if st.Member != nil {
 		return append([]install.Finding{judgeMember(st.Member), passed("service", "version "+st.Version+" runs since "+st.StartedAt.UTC().Format(time.DateTime))}, tryPorts(ctx, cn)...), nil
 	}
-	nodes, err := cn.API.Nodes(ctx)
+	nodes, err := awaitNodes(ctx, cn)
 	if err != nil {
 		return nil, cn.Check(err)
 	}
@@ -64,6 +66,22 @@ func Run(ctx context.Context, cn *reach.Conn, notify func(step string)) ([]insta
 	}
 	trying.Wait()
 	return append(out, found...), ctx.Err()
+}
+
+// awaitNodes returns the nodes once all that have joined are among them, or have had their time: an installer that was broken off leaves them starting.
+func awaitNodes(ctx context.Context, cn *reach.Conn) ([]client.Node, error) {
+	within, cancel := context.WithTimeout(ctx, firstStartTime)
+	defer cancel()
+	members, _ := cn.API.Members(ctx) // who may not see them waits for none
+	for {
+		nodes, err := cn.API.Nodes(ctx)
+		missing := func(m client.ClusterMember) bool {
+			return m.Role == "node" && !slices.ContainsFunc(nodes, func(n client.Node) bool { return n.ID == m.ID })
+		}
+		if err != nil || !slices.ContainsFunc(members, missing) || !retry.Wait(within, 500*time.Millisecond) {
+			return nodes, err
+		}
+	}
 }
 
 // tryPorts dials this machine's node at the address that others are told; a proxy knows of none.

@@ -53,6 +53,21 @@ func TestWithoutSandboxes(t *testing.T) {
 	}
 }
 
+// lateNodes is a list of nodes that is empty when it is first asked for.
+type lateNodes struct{ asked int }
+
+func (l *lateNodes) MarshalJSON() ([]byte, error) {
+	l.asked++
+	return json.Marshal([]client.Node{{ID: "aaaaaa"}}[:min(l.asked-1, 1)])
+}
+
+func TestNodeThatStarts(t *testing.T) {
+	cn := answer(t, map[string]any{"/v1/nodes": &lateNodes{}, "/v1/members": []client.ClusterMember{{Role: "node", ID: "aaaaaa"}, {Role: "proxy", ID: "bbbbbb"}}})
+	if nodes, err := awaitNodes(t.Context(), cn); err != nil || len(nodes) != 1 {
+		t.Errorf("got %v, %v; want the node that has joined", nodes, err)
+	}
+}
+
 // TestProxyThatStarts waits for the first report of a proxy.
 func TestProxyThatStarts(t *testing.T) {
 	asked := 0
