@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// patience is for the machine, which takes three to ten minutes where nothing else runs. Its tests have less, so that they say
+	// patience is for the machine, which takes three minutes where nothing else runs. Its tests have less, so that they say
 	// where they hang.
-	patience      = 19 * time.Minute
-	suitePatience = 18 * time.Minute
+	patience      = 13 * time.Minute
+	suitePatience = 12 * time.Minute
 
 	diskSize = "6G"
 
