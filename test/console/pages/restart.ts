@@ -7,7 +7,7 @@ test('a node is drained, and says why it takes nothing', async ({ page }) => {
   await page.goto('nodes/node1')
   await more(page, 'Drain')
   await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click()
-  await expect(page.getByRole('img', { name: /^Drain: [1-9]/ })).toBeVisible()
+  await expect(page.getByRole('img', { name: /^Drain: 100/ })).toBeVisible()
   await expect(page.getByText('Nothing is left on it.')).toBeVisible()
   await expect(page.locator('.fact', { hasText: 'Room for new sandboxes' })).toContainText(/takes none.*(drain|cordon)/)
   await page.getByRole('button', { name: 'Uncordon' }).click()

@@ -177,6 +177,7 @@ function Drain({ node: one }: { node: Node }) {
   const drain = one.drain
   if (!drain) return null
   const over = drain.left === 0 && !!drain.done_at && !drain.error
+  const done = drain.moved + drain.ended || Number(over) // one that had nothing to do is whole too
   const trouble = drain.error || drain.stuck || drain.waiting?.join(', ')
   return (
     <Panel
@@ -192,7 +193,7 @@ function Drain({ node: one }: { node: Node }) {
     >
       <div className="form">
         <span>{over ? t.nodes.drainDone : t.nodes.progressText(drain.moved, drain.left)}</span>
-        <Meter good name={t.nodes.progress} used={drain.moved + drain.ended} of={drain.moved + drain.ended + drain.left || 1} />
+        <Meter good name={t.nodes.progress} used={done} of={done + drain.left || 1} />
         {trouble && <p className="error">{trouble}</p>}
         {drain.failed?.map(each => (
           <p key={each.id} className="soft">
