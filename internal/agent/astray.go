@@ -36,7 +36,7 @@ func (a *Agent) astray(ctx context.Context, in *instance) error {
 		return nil
 	}
 	for _, v := range r.Volumes {
-		if err := a.Astray(ctx, v.Volume); !v.Shared && err != nil {
+		if err := a.Astray(ctx, v.Volume); err != nil {
 			return err
 		}
 	}

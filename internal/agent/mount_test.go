@@ -85,6 +85,8 @@ func TestVolumeWentElsewhere(t *testing.T) {
 		}
 		mount := wire.MountsToWire([]sandbox.VolumeMount{{Volume: sandbox.VolumeID(v.GetId()), Name: "data", Path: "/data"}})
 		box, other := n.create(func(r *agentv1.CreateRequest) { r.Volumes = mount }), n.create(func(*agentv1.CreateRequest) {})
+		mount[0].Shared = true // on one node at a time, as those of plug-ins
+		sharing := n.create(func(r *agentv1.CreateRequest) { r.Volumes = mount })
 		<-time.After(2 * astrayEvery)
 		if _, there := m.host.Spec(box); !there {
 			t.Fatal("the sandbox ended while the volume was its node's")
@@ -96,6 +98,9 @@ func TestVolumeWentElsewhere(t *testing.T) {
 		<-time.After(2 * astrayEvery)
 		if _, there := m.host.Spec(box); there {
 			t.Error("the sandbox goes on with a volume that is another node's")
+		}
+		if _, there := m.host.Spec(sharing); there {
+			t.Error("the sandbox goes on with a shared volume that is another node's")
 		}
 		if _, there := m.host.Spec(other); !there {
 			t.Error("a sandbox without that volume ended")
