@@ -118,7 +118,7 @@ var mayImport = map[string][]string{
 	"internal/vm/seed":       {"internal/sandbox", "internal/vm/lan", "internal/vm/badge"},
 	"internal/vm":            {"internal/sandbox", "internal/vm/lan", "internal/durable", "internal/guestnet", "internal/loopback", "internal/qmp", "internal/vm/badge", "internal/vm/jail", "internal/vm/seed", "internal/vm/qcow2", "internal/vm/live", "internal/vm/transit", "internal/sparse", "internal/retry"},
 	"internal/vm/calls":      {"internal/sandbox", "internal/gen/...", "internal/wire", "internal/vm", "internal/vm/transit"},
-	"internal/volume/remote": {"internal/sandbox"},
+	"internal/volume/remote": {"internal/sandbox", "internal/retry"},
 	"internal/transfer":      {"internal/sandbox", "internal/retry", "internal/flight", "internal/image", "internal/checkpoint"},
 	"internal/warm":          {"internal/sandbox", "internal/retry", "internal/engine"},
 	"internal/agenda":        {"internal/sandbox", "internal/warm"},

@@ -61,15 +61,18 @@ func (v *Volume) Fixed() bool {
 func (v *Volume) Recoverable() bool { return v.Driver == StorageBucket && !v.CopiedAt.IsZero() }
 
 // Everywhere reports whether sandboxes of all nodes may use it at the same time.
-func (v *Volume) Everywhere() bool { return v.Shared && v.OnServers() }
+func (v *Volume) Everywhere() bool { return v.Shared && v.OnServers() && !v.InDisk() }
+
+// InDisk reports whether its files are in a disk that goes from node to node, since the file system that all of them reach has no sizes.
+func (v *Volume) InDisk() bool { return v.SizeBytes > 0 && v.OnServers() && v.Driver != StorageCeph }
+
+// InDiskSuffix ends the name of the driver as nodes are told it for such a volume. Those that would not keep others from the disk know no such driver.
+const InDiskSuffix = "+disk"
 
 // OnServers reports whether its files are in a file system that all nodes reach at the same time.
 func (v *Volume) OnServers() bool {
 	return v.Driver == StoragePath || v.Driver == StorageNFS || v.Driver == StorageGluster || v.Driver == StorageCeph && v.Parameters["pool"] == ""
 }
-
-// Resizable reports whether its driver can give it a size, and a larger one later.
-func (v *Volume) Resizable() bool { return v.Fixed() || v.Driver == StorageCeph }
 
 const volumeNameForm pattern = `^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}$`
 

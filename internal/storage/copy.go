@@ -129,9 +129,6 @@ func (s *Storage) Resize(ctx context.Context, ref string, size int64) (Volume, e
 	if err != nil {
 		return Volume{}, err
 	}
-	if !v.Resizable() {
-		return Volume{}, sandbox.Unsupportedf("volume %s is of the class %s, which gives volumes no size", v.Name, v.Class)
-	}
 	if err := s.usable(&v); err != nil {
 		return Volume{}, err
 	}
@@ -146,6 +143,9 @@ func (s *Storage) Resize(ctx context.Context, ref string, size int64) (Volume, e
 	if v, err = s.Get(ctx, string(v.ID)); err != nil { // somebody may have resized it meanwhile
 		return Volume{}, err
 	}
+	if err := checkGrowth(&v, size); err != nil {
+		return Volume{}, err
+	}
 	if err := s.cluster.Quotas.Store(v.Project, size-v.SizeBytes); err != nil {
 		return Volume{}, fmt.Errorf("resize volume %s: %w", v.Name, err)
 	}
@@ -154,6 +154,18 @@ func (s *Storage) Resize(ctx context.Context, ref string, size int64) (Volume, e
 		return Volume{}, err
 	}
 	return s.Show(ctx, string(v.ID))
+}
+
+// checkGrowth refuses a size that a volume cannot be given. Ceph gives one to any volume.
+func checkGrowth(v *sandbox.Volume, size int64) error {
+	switch {
+	case v.Driver == sandbox.StorageCeph:
+	case v.SizeBytes == 0:
+		return sandbox.Conflictf("volume %s was made without a size, and nothing limits it but its disk: copy its files into one with a size", v.Name)
+	case size < v.SizeBytes:
+		return sandbox.Invalidf("size of %s: volume %s has %s and cannot shrink", sandbox.ShowBytes(size), v.Name, sandbox.ShowBytes(v.SizeBytes))
+	}
+	return nil
 }
 
 // grow has a volume's node give it more room, and records that.

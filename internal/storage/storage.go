@@ -179,6 +179,9 @@ func (s *Storage) toWire(v *sandbox.Volume) *agentv1.Volume {
 		Id: string(v.ID), SizeBytes: v.SizeBytes, Generation: v.Generation, Sole: !v.Everywhere(),
 		Storage: &agentv1.Storage{Driver: string(v.Driver), Parameters: v.Parameters, Keep: v.Keep},
 	}
+	if v.InDisk() {
+		out.Storage.Driver += sandbox.InDiskSuffix
+	}
 	if v.Driver == sandbox.StorageBucket {
 		out.CopyKey = s.copyKey(v.ID)
 	}

@@ -31,6 +31,22 @@ func (d *directory) files(id sandbox.VolumeID) string {
 	return filepath.Join(d.dir, string(id), filesDir)
 }
 
+func (d *directory) use(ctx context.Context, do func(context.Context) error) error { return do(ctx) }
+
+// lacks is the error for a volume that has been made, and is not there.
+func (d *directory) lacks() error {
+	return sandbox.Conflictf("its files are not in the %s of node %s: is the file system mounted there that all nodes share?", d.name(), d.keeper.cfg.Node)
+}
+
+// begin makes the directory in which a new volume is put together.
+func (d *directory) begin() (string, error) {
+	fresh, err := os.MkdirTemp(d.dir, half)
+	if err != nil {
+		return "", sandbox.Conflictf("%s cannot be written to from node %s: %v", d.name(), d.keeper.cfg.Node, err)
+	}
+	return fresh, nil
+}
+
 // there refuses a directory that is missing, as where its file system is not mounted.
 func (d *directory) there() error {
 	info, err := os.Stat(d.dir) //nolint:gosec // the settings list it
@@ -60,19 +76,19 @@ func (d *directory) prepare(ctx context.Context, id sandbox.VolumeID, size int64
 		return err
 	}
 	if made {
-		return sandbox.Conflictf("its files are not in the %s of node %s: is the file system mounted there that all nodes share?", d.name(), d.keeper.cfg.Node)
+		return d.lacks()
 	}
 	if d.common && d.limit == nil && size > 0 {
-		return sandbox.Invalidf("a volume that several machines reach has no size of its own: leave it out, or use a class with the driver %s, %s or %s", sandbox.StorageLocal, sandbox.StorageBucket, sandbox.StorageCeph)
+		return sandbox.Invalidf("the cluster's server is of an older version, which gives volumes of this class no size: leave it out, or update the server")
 	}
 	if d.own {
 		if err := os.MkdirAll(d.dir, 0o700); err != nil {
 			return fmt.Errorf("make the directory of volumes: %w", err)
 		}
 	}
-	fresh, err := os.MkdirTemp(d.dir, half)
+	fresh, err := d.begin()
 	if err != nil {
-		return sandbox.Conflictf("%s cannot be written to from node %s: %v", d.name(), d.keeper.cfg.Node, err)
+		return err
 	}
 	files := filepath.Join(fresh, filesDir)
 	err = os.Mkdir(files, openMode)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cloister-dev/cloister/internal/durable"
 	agentv1 "github.com/cloister-dev/cloister/internal/gen/agent/v1"
@@ -43,10 +44,13 @@ type how struct {
 	Reclaim string `json:"reclaim,omitempty"`
 	// Everywhere says that other machines change its files at the same time.
 	Everywhere bool `json:"everywhere,omitempty"`
+	// InDisk says that its files are in a disk that goes from node to node.
+	InDisk bool `json:"in_disk,omitempty"`
 }
 
 func howOf(s *agentv1.Storage) how {
-	return how{Driver: sandbox.StorageDriver(s.GetDriver()), Parameters: s.GetParameters()}
+	driver, inDisk := strings.CutSuffix(s.GetDriver(), sandbox.InDiskSuffix)
+	return how{Driver: sandbox.StorageDriver(driver), Parameters: s.GetParameters(), InDisk: inDisk}
 }
 
 func howOfVolume(v *agentv1.Volume) how {
@@ -81,6 +85,9 @@ func (k *Keeper) driverOf(h how) (driver, error) {
 		d, err := k.allowed(dir, h.Driver == sandbox.StoragePath)
 		if err != nil { // else there is a driver that is nil
 			return nil, err
+		}
+		if h.InDisk {
+			return &roaming{home: d, dir: d}, nil
 		}
 		return d, nil
 	}

@@ -46,7 +46,12 @@ func (k *Keeper) makeDisk(ctx context.Context, dir string, size int64) error {
 	if err := k.takeRoom(at, size); err != nil {
 		return err
 	}
-	if err := runTool(ctx, "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", at); err != nil {
+	return format(ctx, at)
+}
+
+// format makes an empty file system in a file.
+func format(ctx context.Context, disk string) error {
+	if err := runTool(ctx, "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", disk); err != nil {
 		return sandbox.Conflictf("%v", err)
 	}
 	return nil
@@ -93,11 +98,11 @@ func (k *Keeper) growDisk(ctx context.Context, dir string, size int64) error {
 	info, err := os.Stat(disk)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return sandbox.Conflictf("it was made without a size, and nothing limits it but its disk: clone it into one with a size")
+		return errNoSize()
 	case err != nil:
 		return err
 	case size < info.Size():
-		return sandbox.Invalidf("size of %s: it has %s and cannot shrink", sandbox.ShowBytes(size), sandbox.ShowBytes(info.Size()))
+		return errShrink(size, info.Size())
 	}
 	k.mounting.Lock()
 	defer k.mounting.Unlock()
@@ -112,6 +117,14 @@ func (k *Keeper) growDisk(ctx context.Context, dir string, size int64) error {
 		return errors.Join(err, giveBack(disk))
 	}
 	return nil
+}
+
+func errNoSize() error {
+	return sandbox.Conflictf("it was made without a size, and nothing limits it but its disk: clone it into one with a size")
+}
+
+func errShrink(size, has int64) error {
+	return sandbox.Invalidf("size of %s: it has %s and cannot shrink", sandbox.ShowBytes(size), sandbox.ShowBytes(has))
 }
 
 // enlarge has the file system of a disk use all of it.

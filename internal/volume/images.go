@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/cloister-dev/cloister/internal/durable"
 	agentv1 "github.com/cloister-dev/cloister/internal/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/volume/remote"
@@ -37,16 +38,19 @@ func (i *images) prepare(ctx context.Context, id sandbox.VolumeID, size int64, m
 }
 
 func (i *images) open(ctx context.Context, id sandbox.VolumeID) (string, error) {
-	err := i.of.Open(ctx, string(id), func(_ context.Context, dir string) error {
-		at := filepath.Join(dir, filesDir)
-		if err := os.Mkdir(at, openMode); errors.Is(err, os.ErrExist) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		return os.Chmod(at, openMode) // whatever the umask is
-	})
+	err := i.of.Open(ctx, string(id), func(_ context.Context, dir string) error { return makeFilesDir(dir) })
 	return filepath.Join(i.of.Dir(string(id)), filesDir), err
+}
+
+// makeFilesDir makes what sandboxes see of a volume's own file system, unless that has it.
+func makeFilesDir(root string) error {
+	at := filepath.Join(root, filesDir)
+	if err := os.Mkdir(at, openMode); errors.Is(err, os.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return errors.Join(os.Chmod(at, openMode), durable.SyncDir(at)) // whatever the umask is
 }
 
 func (i *images) release(ctx context.Context, id sandbox.VolumeID) error {

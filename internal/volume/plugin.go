@@ -29,7 +29,7 @@ const (
 
 var pluginForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
-// plugin runs a program of this machine for each thing to do: PROGRAM probe, create, attach, detach or delete, with JSON on its standard input and
+// plugin runs a program of this machine for each thing to do: PROGRAM probe, create, attach, detach, resize or delete, with JSON on its standard input and
 // output. Every one of these may come again.
 type plugin struct {
 	keeper     *Keeper
@@ -49,6 +49,8 @@ type pluginRequest struct {
 type pluginAnswer struct {
 	// Path is the directory with the volume's files, after attach.
 	Path string `json:"path"`
+	// SizeBytes is what the volume holds, after resize.
+	SizeBytes int64 `json:"size_bytes"`
 	// Error is what went wrong, for people.
 	Error string `json:"error"`
 }
@@ -151,6 +153,18 @@ func (p *plugin) release(ctx context.Context, id sandbox.VolumeID) error {
 	}
 	p.keeper.attach(id, "")
 	return nil
+}
+
+// resize takes no silence for an answer: a program that does not know the word may end without an error.
+func (p *plugin) resize(ctx context.Context, id sandbox.VolumeID, size int64) error {
+	if err := p.release(ctx, id); err != nil {
+		return err
+	}
+	a, err := p.run(ctx, "resize", id, size)
+	if err == nil && a.SizeBytes < size {
+		return sandbox.Conflictf(`plugin %s has not given it %s: it has to know the word resize, and answer {"size_bytes": %d}`, filepath.Base(p.program), sandbox.ShowBytes(size), size)
+	}
+	return err
 }
 
 func (p *plugin) remove(ctx context.Context, id sandbox.VolumeID, keep bool) error {

@@ -29,11 +29,21 @@ func (k *Keeper) remote(h how) (driver, error) {
 	if h.Everywhere {
 		source = source.Shared()
 	}
+	if h.InDisk {
+		source = source.Fenced()
+	}
 	s := &server{directory: directory{keeper: k, dir: k.servers.Dir(source), called: source.Name, common: true}, source: source, mounts: k.servers}
 	if h.Driver == sandbox.StorageCeph {
 		s.limit = limitCeph
 	}
+	if h.InDisk {
+		return &roaming{home: s, dir: &s.directory}, nil
+	}
 	return s, nil
+}
+
+func (s *server) use(ctx context.Context, do func(context.Context) error) error {
+	return s.mounts.Use(ctx, s.source, do)
 }
 
 // limitCeph has Ceph's clients keep to a size.
@@ -45,15 +55,15 @@ func limitCeph(dir string, size int64) error {
 }
 
 func (s *server) prepare(ctx context.Context, id sandbox.VolumeID, size int64, made bool) error {
-	return s.mounts.Use(ctx, s.source, func(ctx context.Context) error { return s.directory.prepare(ctx, id, size, made) })
+	return s.use(ctx, func(ctx context.Context) error { return s.directory.prepare(ctx, id, size, made) })
 }
 
 func (s *server) claim(ctx context.Context, id sandbox.VolumeID, sole bool) error {
-	return s.mounts.Use(ctx, s.source, func(ctx context.Context) error { return s.directory.claim(ctx, id, sole) })
+	return s.use(ctx, func(ctx context.Context) error { return s.directory.claim(ctx, id, sole) })
 }
 
 func (s *server) open(ctx context.Context, id sandbox.VolumeID) (dir string, err error) {
-	err = s.mounts.Use(ctx, s.source, func(ctx context.Context) error {
+	err = s.use(ctx, func(ctx context.Context) error {
 		_, err := s.directory.open(ctx, id)
 		return err
 	})
@@ -64,7 +74,7 @@ func (s *server) open(ctx context.Context, id sandbox.VolumeID) (dir string, err
 }
 
 func (s *server) remove(ctx context.Context, id sandbox.VolumeID, keep bool) error {
-	err := s.mounts.Use(ctx, s.source, func(ctx context.Context) error { return s.directory.remove(ctx, id, keep) })
+	err := s.use(ctx, func(ctx context.Context) error { return s.directory.remove(ctx, id, keep) })
 	if err == nil && !keep {
 		s.mounts.Begin(s.source, func() { s.keeper.empty(context.WithoutCancel(ctx), s.dir) })
 	}
@@ -73,14 +83,14 @@ func (s *server) remove(ctx context.Context, id sandbox.VolumeID, keep bool) err
 
 func (s *server) resize(ctx context.Context, id sandbox.VolumeID, size int64) error {
 	if s.limit == nil {
-		return sandbox.Unsupportedf("%s gives volumes no size", s.source.Name)
+		return errNoSize()
 	}
-	return s.mounts.Use(ctx, s.source, func(context.Context) error { return s.limit(s.files(id), size) })
+	return s.use(ctx, func(context.Context) error { return s.limit(s.files(id), size) })
 }
 
 func (s *server) probe(ctx context.Context, req *agentv1.ProbeStorageRequest) (resp *agentv1.ProbeStorageResponse, err error) {
 	answer := make(chan *agentv1.ProbeStorageResponse, 1) // which may come after it was given up
-	err = s.mounts.Use(ctx, s.source, func(ctx context.Context) error {
+	err = s.use(ctx, func(ctx context.Context) error {
 		resp, err := s.directory.probe(ctx, req)
 		answer <- resp
 		return err

@@ -10,6 +10,7 @@ func glusterSource(p map[string]string) *Source {
 	servers := strings.Split(p["servers"], ",")
 	what := servers[0] + ":/" + p["volume"]
 	s := &Source{Kind: "glusterfs", What: what, Name: "GlusterFS volume " + what, sharing: []string{"--xlator-option=*-write-behind.pass-through=on"}}
+	s.fencing = []string{"--xlator-option=*-client-*.strict-locks=on"}
 	for _, server := range servers {
 		s.Options = append(s.Options, "--volfile-server="+server)
 	}

@@ -21,6 +21,8 @@ type Source struct {
 	Name string
 	// sharing are the options by which machines see each other's changes at once.
 	sharing []string
+	// fencing are those by which a machine that has lost a lock writes no more to the file.
+	fencing []string
 	// image is what Ceph's program is told before it can be mounted.
 	image *image
 }
@@ -75,6 +77,13 @@ func (s *Source) Shared() *Source {
 	shared := *s
 	shared.Options = slices.Concat(s.Options, s.sharing)
 	return &shared
+}
+
+// Fenced returns the source for the files of disks. NFS needs no options for that.
+func (s *Source) Fenced() *Source {
+	fenced := *s
+	fenced.Options = slices.Concat(s.Options, s.fencing)
+	return &fenced
 }
 
 // mountCommand is the program that mounts it, and its arguments.

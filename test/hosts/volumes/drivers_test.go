@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -42,6 +44,11 @@ func TestDrivers(t *testing.T) {
 		c.likeADisk(t, class, c.one, c.two)
 		c.shared(t, class, nil, nil)
 		c.full(t, c.class(t, "small-exec exec plugin=directories root="+little), 0, "fill")
+		c.full(t, c.class(t, "sized-exec exec plugin=disks root="+large), small, "fill")
+		_, err := c.conn.API.ResizeVolume(t.Context(), c.volume(t, client.CreateVolume{Class: class, SizeBytes: small}), 2*small)
+		if err == nil || !strings.Contains(err.Error(), "the word resize") {
+			t.Errorf("resize by a plug-in that does not know how: %v", err)
+		}
 	})
 	t.Run("loss of power", func(t *testing.T) { c.losePower(t, failing) })
 	t.Run("path", func(t *testing.T) {
@@ -49,6 +56,9 @@ func TestDrivers(t *testing.T) {
 		c.likeADisk(t, class, c.one, c.two)
 		c.shared(t, class, c.one, c.two)
 		c.full(t, c.class(t, "small-path path dir="+little), 0, "fill")
+		c.sized(t, class, large)
 	})
-	c.fenced(t, c.class(t, "fenced-path path dir="+large), c.class(t, "fenced-exec exec plugin=directories root="+large))
+	fenced := c.class(t, "fenced-path path dir="+large)
+	c.fenced(t, client.CreateVolume{Class: fenced}, client.CreateVolume{Class: fenced, SizeBytes: small},
+		client.CreateVolume{Class: c.class(t, "fenced-exec exec plugin=directories root="+large)})
 }

@@ -105,7 +105,16 @@ func (c *cluster) underWriters(t *testing.T, d disk, class string) {
 		before int64 // the cut
 	}
 	var writers []*writer
-	for _, ask := range []client.CreateVolume{{Class: class}, {Class: class, Shared: true}, {Class: class, SizeBytes: 4 * small}} {
+	common := c.class(t, "failing-path path dir="+d.dir)
+	for _, ask := range []client.CreateVolume{
+		{Class: class},
+		{Class: class, Shared: true},
+		{Class: class, SizeBytes: 4 * small},
+		{Class: c.class(t, "failing-bucket bucket dir="+d.dir)},
+		{Class: common},
+		{Class: common, SizeBytes: 4 * small},
+		{Class: c.class(t, "failing-exec exec plugin=directories root="+d.dir)},
+	} {
 		v := c.volume(t, ask)
 		writers = append(writers, &writer{box: c.mount(t, v, nil), volume: v})
 	}
@@ -132,6 +141,7 @@ func (c *cluster) underWriters(t *testing.T, d disk, class string) {
 	d.cut(t)
 	for _, w := range writers {
 		w.kill()
+		c.loseMount(t, w.volume)
 	}
 	ended.Wait()
 	d.restart(t)

@@ -89,13 +89,49 @@ func (c *cluster) full(t *testing.T, class string, size int64, command string) {
 	})
 }
 
+// sized tries volumes that have a size where the file system of their class has none. The machines have that at what a pattern matches.
+func (c *cluster) sized(t *testing.T, class, below string) {
+	t.Helper()
+	t.Run("with a size", func(t *testing.T) {
+		with := *c
+		with.size = 4 * small
+		with.full(t, class, small, "fill")
+		with.likeADisk(t, class, c.one, c.two)
+		with.shared(t, class, c.two, nil)
+		v := with.volume(t, client.CreateVolume{Class: class})
+		b := c.mount(t, v, c.two)
+		b.run("echo kept > /data/notes")
+		shell(t, fmt.Sprintf(`for f in %s/%s/volume.img; do [ -f $f ]; flock -n -E 9 8 8<>$f || s=$?; [ "$s" = 9 ]; s=; done`, below, c.idOf(t, v))) // all see its lock
+		b.kill()
+		b = c.mount(t, with.volume(t, client.CreateVolume{From: v}), c.one)
+		b.reads("/data/notes", "kept")
+		b.kill()
+	})
+}
+
+// mounts matches the directories below which machines mount servers and disks.
+const mounts = "/run/cloister/volumes/*"
+
+func (c *cluster) idOf(t *testing.T, volume string) string {
+	t.Helper()
+	v, err := c.conn.API.Volume(t.Context(), volume)
+	must(t, err)
+	return v.ID
+}
+
+// loseMount unmounts the disk of a volume, if it has one that goes from node to node, as the end of a kernel does.
+func (c *cluster) loseMount(t *testing.T, volume string) {
+	t.Helper()
+	shell(t, fmt.Sprintf(`for disk in %s/disk-%s; do [ ! -e $disk ] || umount -l $disk; done`, mounts, c.idOf(t, volume)))
+}
+
 // fenced has the second machine die with paused sandboxes, and return when their volumes are mounted on the first. It is no member afterwards.
-func (c *cluster) fenced(t *testing.T, classes ...string) {
+func (c *cluster) fenced(t *testing.T, volumes ...client.CreateVolume) {
 	t.Helper()
 	t.Run("a dead node returns", func(t *testing.T) {
 		api, paused := c.conn.API, map[string]string{}
-		for _, class := range classes {
-			v := c.volume(t, client.CreateVolume{Class: class})
+		for _, ask := range volumes {
+			v := c.volume(t, ask)
 			b := c.mount(t, v, c.two)
 			b.run("echo before > /data/notes; sync /data/notes")
 			_, err := api.PauseSandbox(t.Context(), b.Sandbox.ID, "")
@@ -104,6 +140,7 @@ func (c *cluster) fenced(t *testing.T, classes ...string) {
 		}
 		c.two.Kill()
 		for v := range paused {
+			c.loseMount(t, v)
 			if _, err := api.CreateSandbox(t.Context(), mounting(v, c.one)); err == nil {
 				t.Error("the volume of a silent node went to another one")
 			}

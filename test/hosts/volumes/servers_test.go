@@ -32,6 +32,7 @@ func TestNFS(t *testing.T) {
 	c.shared(t, class, c.one, c.two)
 	c.full(t, c.class(t, "small nfs server=10.97.0.1 path=/small version=4.2 options=nconnect=2"), 0, "overflow")
 	c.likeADisk(t, class, c.one, c.two)
+	c.sized(t, class, mounts+"/*")
 	t.Run("server away", func(t *testing.T) {
 		v := c.volume(t, client.CreateVolume{Class: class, Shared: true})
 		b := c.mount(t, v, c.one)
@@ -52,7 +53,7 @@ func TestNFS(t *testing.T) {
 			return err == nil && b.api.KillSandbox(ctx, s.ID) == nil
 		})
 	})
-	c.fenced(t, class)
+	c.fenced(t, client.CreateVolume{Class: class}, client.CreateVolume{Class: class, SizeBytes: small})
 }
 
 func TestGluster(t *testing.T) {
@@ -65,7 +66,8 @@ func TestGluster(t *testing.T) {
 	c.shared(t, class, c.one, c.two)
 	c.full(t, c.class(t, "small gluster servers=storage volume=small"), 0, "overflow")
 	c.likeADisk(t, class, c.one, c.two)
-	c.fenced(t, class)
+	c.sized(t, class, mounts+"/*")
+	c.fenced(t, client.CreateVolume{Class: class}, client.CreateVolume{Class: class, SizeBytes: small})
 }
 
 func TestCeph(t *testing.T) {
@@ -96,5 +98,5 @@ func TestCeph(t *testing.T) {
 		sized.volume(t, client.CreateVolume{Class: class}) // is there when the machines are purged
 		must(t, c.conn.API.RemoveVolume(t.Context(), c.volume(t, client.CreateVolume{Class: class})))
 	})
-	t.Run("CephFS after a death", func(t *testing.T) { c.fenced(t, files(t, "fenced")) })
+	t.Run("CephFS after a death", func(t *testing.T) { c.fenced(t, client.CreateVolume{Class: files(t, "fenced")}) })
 }
