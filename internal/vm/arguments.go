@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/cloister-dev/cloister/internal/qmp"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/vm/badge"
 )
@@ -14,7 +15,7 @@ import (
 // diskNode is what QEMU calls the machine's disk.
 const diskNode = "disk0"
 
-// node is one of QEMU's block devices.
+// node is an object as QEMU takes it, such as one of its block devices.
 type node map[string]any
 
 // arguments are QEMU's for a machine whose disk is at a path. What is on the disk names no other file that QEMU would open: all are named here.
@@ -30,8 +31,7 @@ func arguments(t *Tools, rec *record, disk string) []string {
 		"-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny",
 		"-machine", rec.Board + ",memory-backend=m0,usb=off", "-accel", accel, "-cpu", processor, "-smp", strconv.Itoa(rec.CPUs), "-m", "size=" + memory + "B",
 		"-object", "memory-backend-ram,id=m0,size=" + memory, "-uuid", uuidOf(rec.ID), "-rtc", "base=utc,clock=host",
-		// The sockets are open already, from number 3 on.
-		"-chardev", "socket,id=qmp,fd=3,server=on,wait=off", "-mon", "chardev=qmp,mode=control",
+		// The sockets are open already: the monitor's is number 3.
 		"-chardev", "socket,id=tty,fd=4,server=on,wait=off", "-serial", "chardev:tty",
 		// Viewers are passed to it one by one: see Screen. The tablet has their pointer be where the system's is, as soon as that has a driver for it.
 		"-vnc", "none,share=ignore", "-device", "VGA", "-device", "virtio-tablet-pci", "-object", "rng-random,id=rng0,filename=/dev/urandom", "-device", "virtio-rng-pci,rng=rng0",
@@ -51,7 +51,7 @@ func arguments(t *Tools, rec *record, disk string) []string {
 			"-blockdev", node{"node-name": "agent0", "driver": "raw", "read-only": true, "file": node{"driver": "file", "filename": agentInJail, "read-only": true}}.String(),
 			"-device", "virtio-blk-pci,drive=agent0,serial="+badge.Disk)
 	}
-	return args
+	return append(args, qmp.Monitor(3)...)
 }
 
 func (n node) String() string {

@@ -312,5 +312,8 @@ func (t *tail) String() string {
 		return ""
 	}
 	text := strings.TrimSpace(*t.text.Load())
-	return strings.ToValidUTF8(text[strings.LastIndexByte(text, '\n')+1:], "")
+	if text = text[strings.LastIndexByte(text, '\n')+1:]; qmp.IsWaiting(text) {
+		return ""
+	}
+	return strings.ToValidUTF8(text, "")
 }

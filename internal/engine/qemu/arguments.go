@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/tap"
+	"github.com/cloister-dev/cloister/internal/qmp"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
@@ -72,7 +73,6 @@ func (s *starting) arguments() []string {
 		"-smp", strconv.FormatInt(processors(l), 10), "-m", "size=" + size + "B",
 		"-object", memory, "-rtc", "base=utc,clock=host",
 		"-kernel", kernelInJail, "-initrd", firstInJail, "-append", system,
-		"-chardev", fmt.Sprintf("socket,id=qmp,fd=%d,server=on,wait=off", fdQMP), "-mon", "chardev=qmp,mode=control",
 		"-chardev", fmt.Sprintf("socket,id=console,fd=%d,server=on,wait=off", fdConsole), "-serial", "chardev:console",
 		"-chardev", fmt.Sprintf("socket,id=line,fd=%d,server=on,wait=off", fdLine), "-serial", "chardev:line",
 		"-object", "rng-random,id=rng0,filename=/dev/urandom", "-device", "virtio-rng-pci,rng=rng0,addr=3",
@@ -85,5 +85,5 @@ func (s *starting) arguments() []string {
 	if s.from.Kind == engine.SaveMemory {
 		args = append(args, "-incoming", "defer")
 	}
-	return args
+	return append(args, qmp.Monitor(fdQMP)...) // last: the other sockets listen while QEMU waits there
 }
