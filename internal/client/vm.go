@@ -28,6 +28,8 @@ type VM struct {
 	NodeID string `json:"node_id,omitempty"`
 	// Accel is how its processors are made: kvm or, many times slower, tcg.
 	Accel string `json:"accel,omitempty"`
+	// Addresses are those that the system inside has while it is on: what its agent says or, without one, the first that it uses in ARP.
+	Addresses []string `json:"addresses,omitempty"`
 	// User is who was made inside at the first start.
 	User string `json:"user,omitempty"`
 	// Image is what its disk began as.

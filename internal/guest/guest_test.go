@@ -199,7 +199,7 @@ func TestHealth(t *testing.T) {
 func TestToken(t *testing.T) {
 	a := newAgent(t)
 	a.initialize(t, `{"accessToken":"secret"}`)
-	for _, route := range []string{"GET /envs", "GET /metrics", "GET /logs", "POST /files/compose", "POST /process.Process/List", "POST /filesystem.Filesystem/Stat", "GET /nowhere"} {
+	for _, route := range []string{"GET /envs", "GET /metrics", "GET /addresses", "GET /logs", "POST /files/compose", "POST /process.Process/List", "POST /filesystem.Filesystem/Stat", "GET /nowhere"} {
 		method, path, _ := strings.Cut(route, " ")
 		for _, token := range []string{"", "wrong"} {
 			status, body, _ := a.do(t, method, path, strings.NewReader("{}"), "Content-Type", "application/json", tokenHeader, token)

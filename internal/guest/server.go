@@ -180,6 +180,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("POST /accounts", s.postAccounts)
 	mux.HandleFunc("GET /envs", s.getEnvs)
 	mux.HandleFunc("GET /metrics", s.getMetrics)
+	mux.HandleFunc("GET /addresses", getAddresses)
 	mux.HandleFunc("GET /logs", s.getLogs)
 	mux.HandleFunc("GET /loopback", s.getLoopback)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {

@@ -70,7 +70,7 @@ func (m *machine) tell(ctx context.Context, r *run, rec *record, action sandbox.
 	case sandbox.VMPause:
 		command, next = "stop", status(sandbox.VMPaused, "it was paused")
 	case sandbox.VMResume:
-		command, next = "cont", status(sandbox.VMRunning, "")
+		command, next = "cont", status(sandbox.VMRunning, "it was resumed")
 		if rec.Status.State == sandbox.VMSuspended {
 			command = "system_wakeup"
 		}
@@ -80,7 +80,7 @@ func (m *machine) tell(ctx context.Context, r *run, rec *record, action sandbox.
 		if err := r.client.Do(ctx, "system_reset", nil, nil); err != nil {
 			return err
 		}
-		command, next = "cont", status(sandbox.VMRunning, "")
+		command, next = "cont", status(sandbox.VMRunning, "it was reset")
 	case sandbox.VMStart, sandbox.VMStop, sandbox.VMRestart:
 		fallthrough
 	default:

@@ -130,10 +130,9 @@ func (ms *Machines) Settle(ctx context.Context, id sandbox.VMID) (Machine, error
 	if !rec.Moving {
 		return m.look(), nil
 	}
-	next := status(sandbox.VMRunning, "") // by which the next process has it continue, should this one end now
+	next := status(sandbox.VMRunning, "it was moved, or was to be") // by which the next process has it continue, should this one end now
 	if r == nil {
-		next = rec.Status
-		next.Reason = "it was moved, or was to be"
+		next.State, next.Since = rec.Status.State, rec.Status.Since
 	}
 	if err := m.change(func(r *record) { r.Moving, r.Status = false, next }); err != nil {
 		_ = m.change(func(r *record) { *r = rec }) // so that the server says it again

@@ -2,8 +2,10 @@ package vm
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -109,6 +111,14 @@ func (m *machine) probeAgent(ctx context.Context) error {
 
 // callAgent makes a request of the agent inside whose answer is empty.
 func (m *machine) callAgent(ctx context.Context, method, path, body string) error {
+	return m.askAgent(ctx, method, path, body, nil)
+}
+
+// maxAgentAnswer is in bytes.
+const maxAgentAnswer = 64 << 10
+
+// askAgent is callAgent for an answer in JSON.
+func (m *machine) askAgent(ctx context.Context, method, path, body string, answer any) error {
 	rec, _ := m.now()
 	if rec.AgentToken == "" {
 		return errNoAgent
@@ -123,11 +133,14 @@ func (m *machine) callAgent(ctx context.Context, method, path, body string) erro
 	if err != nil {
 		return err
 	}
-	_ = resp.Body.Close() // nothing is in it
-	if resp.StatusCode != http.StatusNoContent {
-		return errNoAgent
+	defer func() { _ = resp.Body.Close() }() // only read
+	switch {
+	case answer == nil && resp.StatusCode == http.StatusNoContent:
+		return nil
+	case answer != nil && resp.StatusCode == http.StatusOK:
+		return json.NewDecoder(io.LimitReader(resp.Body, maxAgentAnswer)).Decode(answer)
 	}
-	return nil
+	return errNoAgent
 }
 
 // open has QEMU pass connections to an address on to a port inside. What an earlier process opened is open still.

@@ -57,6 +57,7 @@ func (m *machine) follow(ctx context.Context, r *run) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	m.background(func(context.Context) { r.agent.watch(watching, m.probeAgent) })
+	m.background(func(context.Context) { m.learnAddresses(watching, r) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -113,9 +114,12 @@ func (m *machine) observe(ctx context.Context, r *run) error {
 	if err := r.client.Do(ctx, "query-status", nil, &says); err != nil {
 		return err
 	}
-	next := sandbox.VMStatus{State: sandbox.VMRunning}
+	next := sandbox.VMStatus{State: sandbox.VMRunning, Reason: "it has gone on by itself"}
 	switch says.Status {
 	case "running":
+		if rec.Ending != nil || rec.Status.State == sandbox.VMRunning {
+			return nil
+		}
 	case "paused", "prelaunch", "finish-migrate", "postmigrate":
 		next = sandbox.VMStatus{State: sandbox.VMPaused, Reason: "it was paused"}
 	case "io-error":
@@ -135,7 +139,7 @@ func (m *machine) observe(ctx context.Context, r *run) error {
 		r.quit(ctx)
 		return nil
 	}
-	if rec.Ending != nil && next.State == sandbox.VMRunning || next.State == rec.Status.State && next.Reason == rec.Status.Reason {
+	if next.State == rec.Status.State && next.Reason == rec.Status.Reason {
 		return nil
 	}
 	next.Since = time.Now().UTC()

@@ -59,7 +59,11 @@ func (m *machine) take(ctx context.Context) (release func(), err error) {
 func (m *machine) look() Machine {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return Machine{VM: m.rec.VM, Status: m.rec.Status, Board: m.rec.Board, Snapshots: m.rec.Snapshots, Moving: m.rec.Moving, AgentToken: m.rec.AgentToken}
+	out := Machine{VM: m.rec.VM, Status: m.rec.Status, Board: m.rec.Board, Snapshots: m.rec.Snapshots, Moving: m.rec.Moving, AgentToken: m.rec.AgentToken}
+	if m.rec.Started {
+		out.Addresses = m.rec.Addresses
+	}
+	return out
 }
 
 func (m *machine) now() (record, *run) {

@@ -224,6 +224,8 @@ type Machine struct {
 	Moving bool
 	// AgentToken is what the agent inside demands; empty while it is off.
 	AgentToken string
+	// Addresses are those that the system inside has, as far as they are known.
+	Addresses []netip.Addr
 }
 
 // List returns all machines, in order of id, and a number that changes with them.

@@ -144,7 +144,7 @@ func (w *world) check() {
 	held := sandbox.Resources{}
 	for _, got := range all {
 		want := w.all[got.ID]
-		if want == nil || got.Status.State != want.state || !cmp.Equal(got.VM, want.VM) || len(got.Snapshots) != len(want.snapshots) {
+		if want == nil || got.Status.State != want.state || got.Status.Reason == "" || !cmp.Equal(got.VM, want.VM) || len(got.Snapshots) != len(want.snapshots) {
 			w.t.Errorf("machine %+v; want %+v", got, want)
 			continue
 		}

@@ -3,6 +3,7 @@ package vm
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -39,6 +40,8 @@ type record struct {
 	Boot    string `json:"boot,omitempty"`
 	// Network is what that QEMU has.
 	Network *guestnet.Attachment `json:"network,omitempty"`
+	// Addresses are those that the system inside was last known to have.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// AgentToken is what the agent inside demands while the machine is on.
 	AgentToken string `json:"agent_token,omitempty"`
 	// Snapshots are in the disk's file.

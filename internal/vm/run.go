@@ -94,7 +94,7 @@ func (m *machine) turnOn(ctx context.Context) error {
 	}
 	if err == nil {
 		err = m.change(func(r *record) {
-			r.Started, r.Boot, r.Network, r.Ending, r.AgentToken = true, bootID(), &at, nil, token
+			r.Started, r.Boot, r.Network, r.Ending, r.AgentToken, r.Addresses = true, bootID(), &at, nil, token, nil
 		})
 	}
 	var r *run
@@ -107,7 +107,7 @@ func (m *machine) turnOn(ctx context.Context) error {
 	}
 	m.begin(r)
 	if !rec.Moving {
-		_ = m.change(func(r *record) { r.Status = status(sandbox.VMRunning, "") }) // it runs all the same, and the next process asks QEMU
+		_ = m.change(func(r *record) { r.Status = status(sandbox.VMRunning, "it was started") }) // it runs all the same, and the next process asks QEMU
 	}
 	return nil
 }

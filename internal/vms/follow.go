@@ -41,6 +41,7 @@ type found struct {
 	vm        sandbox.VM
 	status    sandbox.VMStatus
 	snapshots []sandbox.VMSnapshot
+	addresses []string
 	// moving means that the node waits to hear whether it is the machine's.
 	moving bool
 	// agentToken is what the agent inside demands.
@@ -48,7 +49,7 @@ type found struct {
 }
 
 func foundFromWire(id sandbox.NodeID, w *vmv1.Machine) found {
-	f := found{vm: wire.VMFromWire(id, w), status: wire.VMStatusFromWire(w.GetStatus()), moving: w.GetMoving(), agentToken: w.GetAgentToken()}
+	f := found{vm: wire.VMFromWire(id, w), status: wire.VMStatusFromWire(w.GetStatus()), moving: w.GetMoving(), agentToken: w.GetAgentToken(), addresses: w.GetAddresses()}
 	for _, s := range w.GetSnapshots() {
 		f.snapshots = append(f.snapshots, sandbox.VMSnapshot{Name: s.GetName(), CreatedAt: wire.TimeFromWire(s.GetCreatedAt())})
 	}
@@ -232,7 +233,7 @@ func (vs *VMs) show(v sandbox.VM) VM {
 	}
 	switch {
 	case vs.making[v.ID]:
-		out.Status = sandbox.VMStatus{State: sandbox.VMCreating, Since: v.CreatedAt}
+		out.Status = sandbox.VMStatus{State: sandbox.VMCreating, Reason: "a node is getting its image, and making its disk", Since: v.CreatedAt}
 		return out
 	case v.Removing:
 		return unknown("its removal broke off: remove it again")
@@ -247,6 +248,6 @@ func (vs *VMs) show(v sandbox.VM) VM {
 	if !ok {
 		return unknown("node %s does not have it: its disk is gone, or lies where the node does not look", name)
 	}
-	out.Status, out.Accel, out.Snapshots = f.status, n.accel, f.snapshots
+	out.Status, out.Accel, out.Snapshots, out.Addresses = f.status, n.accel, f.snapshots, f.addresses
 	return out
 }

@@ -88,6 +88,8 @@ type VM struct {
 	Accel string
 	// Snapshots are what its disk was at some moments.
 	Snapshots []sandbox.VMSnapshot
+	// Addresses are those that the system inside has, as far as they are known.
+	Addresses []string
 }
 
 // List returns the machines that an operation sees, in order of project and name.

@@ -53,6 +53,9 @@ func TestNetworkOfVM(t *testing.T) {
 	if out, ok := fetch(t.Context(), c, stranger.ID, address); ok {
 		t.Errorf("a sandbox in no network reaches it: %s", out)
 	}
+	run("vm", "create", "box", "--image", "linux", "--cpus", "1", "--memory", "256MiB", "--disk", "128MiB", "--user", emulator.Appliance, "--network", "backend")
+	wantAddresses(t, c.Client(), "box", emulator.ApplianceAddress) // a tap device has a header before each frame
+	run("vm", "rm", "box")
 	run("vm", "move", "web", two.Name)
 	run("vm", "rename", "web", "shop")
 	meet("shop")

@@ -39,6 +39,8 @@ func TestVMInside(t *testing.T) {
 	if out := run("vm", "exec", "web", "-e", "LATE=flag", "--", "echo $LATE"); out != "flag" {
 		t.Errorf("with a flag after the name: %q", out)
 	}
+	run("vm", "exec", "-u", "root", "web", "ip address add 192.0.2.9/32 dev eth0")
+	wantAddresses(t, d.Client(), "web", "10.0.2.15", "192.0.2.9")
 	run("vm", "exec", "-u", "root", "web", "date -s 2001-01-01") // as after a long pause
 	run("vm", "pause", "web")
 	run("vm", "resume", "web")

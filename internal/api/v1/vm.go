@@ -199,7 +199,7 @@ func vmToWire(v vms.VM) client.VM {
 	out := client.VM{
 		ID: string(v.ID), Name: v.Name, Project: v.Project.String(), State: string(v.Status.State), Reason: v.Status.Reason, NodeID: string(v.Node), Accel: v.Accel,
 		Image: v.ImageName, CPUs: v.CPUs, MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, CreatedAt: v.CreatedAt, CreatedBy: v.CreatedBy,
-		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User,
+		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User, Addresses: v.Addresses,
 	}
 	for _, s := range v.Snapshots {
 		out.Snapshots = append(out.Snapshots, client.VMSnapshot(s))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -122,6 +123,7 @@ func (vc commands) show() *cobra.Command {
 				command.Row(w, "memory", command.Size(v.MemoryBytes))
 				command.Row(w, "disk", command.Size(v.DiskBytes))
 				command.Row(w, "node", command.NodesOf(c.Context(), cn).WithID(v.NodeID))
+				command.Row(w, "addresses", command.OrDash(reach.Printable(strings.Join(v.Addresses, ", "))))
 				command.Row(w, "autostart", strconv.FormatBool(v.AutoStart))
 				command.Row(w, "ports", map[bool]string{true: "closed", false: "open"}[v.ClosedPorts])
 				if v.TrafficToken != "" {

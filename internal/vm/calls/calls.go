@@ -32,6 +32,9 @@ func toWire(m *vm.Machine) *vmv1.Machine {
 	w := wire.VMToWire(&m.VM)
 	w.Moving, w.AgentToken = m.Moving, m.AgentToken
 	w.Status = wire.VMStatusToWire(m.Status)
+	for _, a := range m.Addresses {
+		w.Addresses = append(w.Addresses, a.String())
+	}
 	for _, s := range m.Snapshots {
 		w.Snapshots = append(w.Snapshots, &vmv1.MachineSnapshot{Name: s.Name, CreatedAt: wire.TimeToWire(s.CreatedAt)})
 	}

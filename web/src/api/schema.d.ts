@@ -3637,6 +3637,8 @@ export interface components {
              * @enum {string}
              */
             accel?: "kvm" | "tcg";
+            /** @description Those that the system inside has while it is on: what its agent says or, without one, the first that it uses in ARP. */
+            addresses?: string[];
             /** @description Who was made inside at the first start. */
             user?: string;
             /** @description What its disk began as. */

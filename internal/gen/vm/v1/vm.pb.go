@@ -51,6 +51,8 @@ type Machine struct {
 	Moving bool `protobuf:"varint,16,opt,name=moving,proto3" json:"moving,omitempty"`
 	// What the agent inside demands since the machine was turned on; empty while it is off. Only from nodes, and not from those of earlier versions.
 	AgentToken string `protobuf:"bytes,17,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
+	// Those that the system inside has, as far as they are known. Only from nodes, and not from those of earlier versions.
+	Addresses []string `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Its network and its address there; empty for none. Only for nodes with the label cloister.dev/vm-networks.
 	Network        string `protobuf:"bytes,30,opt,name=network,proto3" json:"network,omitempty"`
 	NetworkAddress string `protobuf:"bytes,31,opt,name=network_address,json=networkAddress,proto3" json:"network_address,omitempty"`
@@ -205,6 +207,13 @@ func (x *Machine) GetAgentToken() string {
 		return x.AgentToken
 	}
 	return ""
+}
+
+func (x *Machine) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
 }
 
 func (x *Machine) GetNetwork() string {
@@ -1031,7 +1040,7 @@ var File_vm_v1_vm_proto protoreflect.FileDescriptor
 
 const file_vm_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x04\n" +
+	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xee\x04\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1056,7 +1065,8 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\x04user\x18\x0f \x01(\tR\x04user\x12\x16\n" +
 	"\x06moving\x18\x10 \x01(\bR\x06moving\x12\x1f\n" +
 	"\vagent_token\x18\x11 \x01(\tR\n" +
-	"agentToken\x12\x18\n" +
+	"agentToken\x12\x1c\n" +
+	"\taddresses\x18\x12 \x03(\tR\taddresses\x12\x18\n" +
 	"\anetwork\x18\x1e \x01(\tR\anetwork\x12'\n" +
 	"\x0fnetwork_address\x18\x1f \x01(\tR\x0enetworkAddress\"`\n" +
 	"\x0fMachineSnapshot\x12\x12\n" +

@@ -56,6 +56,9 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	if known.Users[0].Name == "appliance" {
+		return lookForRouter()
+	}
 	if err := takeAddress(); err != nil {
 		return err
 	}
@@ -106,6 +109,19 @@ func learn() (settings, error) {
 		return out, fmt.Errorf("user data %q: %w", raw, err)
 	}
 	return out, unix.Sethostname([]byte(out.Hostname))
+}
+
+// lookForRouter behaves as a system that was set up for another network.
+func lookForRouter() error {
+	l, err := netlink.LinkByName("eth0")
+	if err == nil {
+		err = errors.Join(netlink.LinkSetUp(l), netlink.AddrAdd(l, &netlink.Addr{IPNet: &net.IPNet{IP: net.IPv4(192, 0, 2, 77), Mask: net.CIDRMask(24, 32)}}))
+	}
+	for err == nil {
+		_, _ = net.DialTimeout("tcp", "192.0.2.1:1", time.Second) // nobody answers its ARP
+		time.Sleep(100 * time.Millisecond)
+	}
+	return err
 }
 
 // takeAddress takes the one that the machine's network has for it.

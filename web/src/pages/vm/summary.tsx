@@ -30,6 +30,7 @@ export function Summary({ vm: one }: { vm: VM }) {
             [t.vms.since, one.since && <Age at={one.since} />],
             [t.vms.image, one.image],
             [t.vms.node, node],
+            [t.vms.addresses, one.addresses?.join(', ')],
             [t.vms.made, <Age key="made" at={one.created_at} />],
             [t.vms.madeBy, one.created_by],
             [t.vms.autoStart, one.auto_start ? t.vms.yes : t.vms.no],

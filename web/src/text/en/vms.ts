@@ -99,6 +99,7 @@ export const vms = {
   hardware: 'Machine',
   system: 'System',
   reason: 'Reason',
+  addresses: 'Addresses inside',
   since: 'Since',
   made: 'Made',
   madeBy: 'By',

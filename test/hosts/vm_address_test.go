@@ -1,0 +1,42 @@
+package hosts_test
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/test/emulator"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// wantAddresses waits until a virtual machine is shown with them.
+func wantAddresses(t *testing.T, api *client.Client, name string, want ...string) {
+	t.Helper()
+	eventually(t, vmPatience, func() error {
+		v, err := api.VM(t.Context(), name)
+		if v.Addresses = slices.DeleteFunc(v.Addresses, func(a string) bool { return a[0] == 'f' }); err == nil && !slices.Equal(v.Addresses, want) { // IPv6 comes later
+			return fmt.Errorf("addresses %q; want %q", v.Addresses, want)
+		}
+		return err
+	})
+}
+
+// TestVMWithoutAgent has the address of a system without an agent found by ARP, by another daemon than the one that started it.
+func TestVMWithoutAgent(t *testing.T) {
+	d := harness.Start(t, "--pool-min", "0", "--pool-max", "0")
+	run := func(args ...string) {
+		t.Helper()
+		if out, code := d.CLI(t.Context(), args...); code != 0 {
+			t.Fatalf("%q: exit code %d, %s", args, code, out)
+		}
+	}
+	run("image", "add", "linux", emulator.CloudDisk(t))
+	run("vm", "create", "box", "--image", "linux", "--cpus", "1", "--memory", "256MiB", "--user", emulator.Appliance)
+	d.Signal(syscall.SIGKILL)
+	d.Up()
+	wantAddresses(t, d.Client(), "box", emulator.ApplianceAddress)
+	run("vm", "stop", "box", "--force")
+	wantAddresses(t, d.Client(), "box")
+}
