@@ -40,8 +40,18 @@ func TestOutOfMemoryEndsTheGreedyProcess(t *testing.T) {
 
 // TestTmpfsHoldsHalfOfTheMemory as on Linux, so that a full one is a full file system and not a lack of memory.
 func TestTmpfsHoldsHalfOfTheMemory(t *testing.T) {
-	p := newPlace(t)
-	_, s, w := serving(t, p, sandbox.Resources{MilliCPU: 2000, MemoryBytes: 128 << 20, DiskBytes: 64 << 20})
+	t.Run("new", func(t *testing.T) { testTmpfs(t, func(e *Engine) engine.Engine { return e }) })
+	t.Run("parked", func(t *testing.T) { testTmpfs(t, func(e *Engine) engine.Engine { return alwaysParked{e} }) })
+}
+
+func testTmpfs(t *testing.T, with func(*Engine) engine.Engine) {
+	t.Helper()
+	p, w := newPlace(t), newWire(t)
+	s := p.spec(t, "serve", ":"+strconv.Itoa(guestPort))
+	s.NetNS, s.Limits = w.path, sandbox.Resources{MilliCPU: 2000, MemoryBytes: 128 << 20, DiskBytes: 64 << 20}
+	if err := with(p.open(t)).Start(testContext(t), s); err != nil {
+		t.Fatal(err)
+	}
 	if got := w.ask(t, "mount"); got != "<nil>" {
 		t.Fatal(got)
 	}

@@ -11,6 +11,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/fd"
+	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	sentryusage "gvisor.dev/gvisor/pkg/sentry/usage"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/specutils"
@@ -105,6 +106,7 @@ func confirm(sock int) error {
 // made anew.
 func (p *placeholder) become(l *runscboot.Loader, o *orders) (err error) {
 	sentryusage.MinimumTotalMemoryBytes, sentryusage.MaximumTotalMemoryBytes = uint64(o.MemoryBytes), uint64(o.MemoryBytes) //nolint:gosec // not negative
+	tmpfs.SetTotalHostMem(sentryusage.MaximumTotalMemoryBytes)
 	watching.resize(o.MemoryBytes, o.GroupBytes)
 	*p.spec = *o.Spec
 	first := firstProcess.of(l)
