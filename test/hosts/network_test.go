@@ -76,6 +76,15 @@ func TestNetwork(t *testing.T) {
 	if out, code := c.Server.CLI(t.Context(), "network", "connections"); code != 0 || strings.Count(out, "encrypted") != 2 {
 		t.Errorf("network connections: exit code %d\n%s", code, out)
 	}
+	t.Run("large datagrams", func(t *testing.T) { // more than the tunnel takes, and more than the link
+		for _, size := range []string{"1450", "4000"} {
+			script := `exec 3<>/dev/udp/db/` + workloadPort + `; head -c ` + size + ` /dev/zero >&3; head -c 4 <&3 & asks=$!; (sleep 2; kill $asks) >/dev/null 2>&1 & wait $asks`
+			c.Wait("an answer to "+size+" bytes", func(ctx context.Context) bool {
+				out, _ := c.Server.CLI(ctx, "sandbox", "exec", far.ID, script)
+				return out == size
+			})
+		}
+	})
 	t.Run("linked", func(t *testing.T) { linked(t, c, db) })
 	t.Run("flushed", func(t *testing.T) { // as a reload of the machine's own firewall does
 		if out, code := two.Run(t.Context(), "nft", "flush", "ruleset"); code != 0 {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
+
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -57,6 +59,28 @@ func TestRestoredConnections(t *testing.T) {
 	}
 	if got := w2.ask(t, "dial "+l.Addr().String()); !strings.Contains(got, "unreachable") && got != "<nil>" {
 		t.Errorf("a new connection: %s", got)
+	}
+}
+
+// TestRestoredFragments sends a guest that starts from a checkpoint a datagram in fragments, and outwaits the timer that those start.
+func TestRestoredFragments(t *testing.T) {
+	p := newPlace(t)
+	e := p.open(t)
+	s, _ := p.servingIn(t, e, 0)
+	dir, _ := p.save(t, e, s.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+	_, w := p.again(t, e, s, dir, 1)
+	w.ask(t, "keep alive")
+	c, err := net.Dial("udp", strings.TrimSuffix(guestSide(1), "/30")+":9")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	if _, err := c.Write(make([]byte, 4000)); err != nil {
+		t.Fatal(err)
+	}
+	<-time.After(ipv4.ReassembleTimeout + 2*time.Second)
+	if got := w.ask(t, "kept"); got != "alive" {
+		t.Errorf("the guest says %q", got)
 	}
 }
 

@@ -130,6 +130,7 @@ func (n *networks) Restore(*stack.Stack) {
 	ends := vethEnds{}
 	for i, s := range n.stacks {
 		if i > 0 {
+			mendReassembly(s)
 			s.ResetConfig()
 			s.SetIPTables(netfilter.DefaultLinuxTables(s.Clock(), s.InsecureRNG()))
 			n.spaces[i].Stack().(*netstack.Stack).Stack = s //nolint:errcheck,forcetypeassert // as it was saved

@@ -65,11 +65,24 @@ func main() {
 			<-tick.C
 		}
 	})
+	go measure()
 	l, err := net.Listen("tcp", ":8000")
 	if err != nil {
 		log.Fatal(err)
 	}
 	log.Fatal((&http.Server{ReadHeaderTimeout: time.Minute}).Serve(l))
+}
+
+// measure answers each datagram with its length, and as many bytes.
+func measure() {
+	c, err := net.ListenPacket("udp", ":8000")
+	for buf := make([]byte, 1<<16); err == nil; {
+		var n int
+		var from net.Addr
+		if n, from, err = c.ReadFrom(buf); err == nil {
+			_, _ = c.WriteTo(fmt.Appendf(nil, "%-*d", n, n), from)
+		}
+	}
 }
 
 // pattern fills memory with bytes that do not compress and are the same each time.
