@@ -99,6 +99,7 @@ func spawn(r *reaper, c *command) (*proc, error) {
 		theirs, err = p.openTerminal(c)
 	} else {
 		theirs, err = p.openPipes(c.stdin)
+		givePipes(theirs, c)
 	}
 	defer closeFiles(theirs)
 	if err != nil {
@@ -168,6 +169,18 @@ func (p *proc) openPipes(stdin bool) (theirs []*os.File, err error) {
 		p.outputs, p.kinds = append(p.outputs, r), append(p.kinds, kind)
 	}
 	return theirs, nil
+}
+
+// givePipes lets the user of a command open its streams again, as scripts do by /dev/stderr.
+func givePipes(theirs []*os.File, c *command) {
+	if int(c.account.uid) == os.Getuid() {
+		return
+	}
+	for i, f := range theirs {
+		if i > 0 || c.stdin { // else it is /dev/null
+			_ = f.Chown(int(c.account.uid), int(c.account.gid)) // the streams themselves work without
+		}
+	}
 }
 
 // blockingPipe returns a pipe of which only our end, the reading one if weRead, is non-blocking: programs do not

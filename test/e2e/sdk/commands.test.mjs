@@ -21,10 +21,19 @@ sandboxTest('run honours cwd, envs and user', async (s) => {
   await assert.rejects(s.commands.run('true', { user: 'nobodyhere' }))
 })
 
+sandboxTest('scripts open their standard streams by name', async (s) => {
+  const r = await s.commands.run('echo err >/dev/stderr; echo out | tee /dev/stdout >/dev/null')
+  assert.deepEqual([r.stdout, r.stderr], ['out\n', 'err\n'])
+  const reading = await s.commands.run('head -1 /dev/stdin', { background: true, stdin: true })
+  await s.commands.sendStdin(reading.pid, 'in\n')
+  assert.equal((await reading.wait()).stdout, 'in\n')
+})
+
 sandboxTest('the machine inside has the size that was asked for', async (s) => {
   const r = await s.commands.run("nproc; free -b | awk '/Mem:/ {print $2}'; df -B1 --output=size / | tail -1")
   const [cpus, memory, disk] = r.stdout.trim().split('\n').map(Number)
   assert.equal(cpus, 2)
+  assert.equal(Number((await s.commands.run('df -B1 --output=size /dev/shm | tail -1')).stdout), 256 * 1024 * 1024)
   assert.ok(memory <= 512 * 1024 * 1024 && memory > 400 * 1024 * 1024, `memory ${memory}`)
   assert.ok(disk >= 9e9 && disk <= 12e9, `disk ${disk}`)
 })
