@@ -130,7 +130,7 @@ func (g *guestAgent) run(ctx context.Context, c command, out func(level, line st
 			stderr.write(e.GetData().GetStderr())
 		case e.GetEnd() != nil:
 			if end := e.GetEnd(); end.GetExitCode() != 0 || !end.GetExited() {
-				return wire.Clip(end.GetStatus(), 200), nil
+				return statusOf(end), nil
 			}
 			return statusOK, nil
 		}
@@ -143,6 +143,14 @@ func (g *guestAgent) run(ctx context.Context, c command, out func(level, line st
 }
 
 const statusOK = "exit status 0"
+
+// statusOf says how a command has failed. Its error says more than its status where memory was the reason.
+func statusOf(end *process.ProcessEvent_EndEvent) string {
+	if strings.Contains(end.GetError(), "out of memory") {
+		return wire.Clip(end.GetError(), 200) + ": build the template with more memory"
+	}
+	return wire.Clip(end.GetStatus(), 200)
+}
 
 // userOf returns who processes run as.
 func userOf(g *sandbox.GuestSettings) string {

@@ -216,6 +216,8 @@ test('other failures are told as what they are', async () => {
   assert.match(image.message, /127\.0\.0\.1:1/)
   const user = await attempt(Template().fromTemplate('base').runCmd('true', { user: 'nobodyhere' }))
   assert.match(user.message, /nobodyhere/)
+  const greedy = await attempt(Template().fromTemplate('base').runCmd('python3 -c "b\'x\' * (3 << 30)"'))
+  assert.match(greedy.message, /out of memory: python3.*more memory/)
   assert.throws(() => Template({ fileContextPath: '/tmp' }).fromTemplate('base').copy('../etc/passwd', '/x'), TemplateError)
   await assert.rejects(Template.build(Template({ fileContextPath: '/tmp' }).fromTemplate('base').copy('no-such-file-here', '/x'), unique('fails')), /No files found/)
   for (const name of ['BAD NAME', 'a/b/c/d', '']) await assert.rejects(Template.build(Template().fromTemplate('base'), name), undefined, name)
