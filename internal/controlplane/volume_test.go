@@ -232,6 +232,9 @@ func TestCopiesOfVolumes(t *testing.T) {
 	if _, err := c.Control.Create(t.Context(), with("s:/s")); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "snapshot") {
 		t.Errorf("write to a snapshot: %v", err)
 	}
+	if _, err := c.Storage.Resize(t.Context(), "s", 2<<30); !errors.Is(err, sandbox.ErrConflict) || !strings.Contains(err.Error(), "snapshot") {
+		t.Errorf("resize of a snapshot: %v", err)
+	}
 	mustCreate(t, c, with("s:/s:ro"))
 	makeVolume(t, c, storage.Request{Name: "next", From: "s"})
 	if v, err := c.Storage.Resize(t.Context(), "next", 2<<30); err != nil || v.SizeBytes != 2<<30 {

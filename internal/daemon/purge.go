@@ -91,7 +91,7 @@ func (d *daemon) purgeNode(ctx context.Context, id sandbox.NodeID) error {
 	if err := parts.engine.Purge(ctx); err != nil {
 		return fmt.Errorf("end sandboxes: %w", err)
 	}
-	volumes := volume.Config{Node: id, Dir: d.path("node", "volumes"), Dirs: d.cfg.StorageDirs, Log: d.log}
+	volumes := volume.Config{Node: id, Dir: d.path("node", "volumes"), Dirs: d.cfg.StorageDirs, Plugins: d.cfg.StoragePlugins, Log: d.log}
 	if err := errors.Join(remote.Forget(d.storageMounts()), volume.Purge(ctx, volumes)); err != nil {
 		return fmt.Errorf("remove volumes: %w", err)
 	}

@@ -28,7 +28,7 @@ func (s *Storage) copyOf(ctx context.Context, req *Request) (sandbox.Volume, err
 		return sandbox.Volume{}, err
 	}
 	if from.Driver == sandbox.StorageExec {
-		return sandbox.Volume{}, sandbox.Unsupportedf("volume %s is kept by a program, which does not copy volumes: use `cloister volume cp`", from.Name)
+		return sandbox.Volume{}, sandbox.Unsupportedf("volume %s is kept by a program, which does not copy volumes: bring its files to your machine by `cloister volume cp`, and from there into another one", from.Name)
 	}
 	still, err := s.still(ctx, from.ID)
 	if err != nil {
@@ -159,9 +159,11 @@ func (s *Storage) Resize(ctx context.Context, ref string, size int64) (Volume, e
 // checkGrowth refuses a size that a volume cannot be given. Ceph gives one to any volume.
 func checkGrowth(v *sandbox.Volume, size int64) error {
 	switch {
+	case v.Snapshot:
+		return sandbox.Conflictf("volume %s is a snapshot, and stays as it is: `cloister volume clone --size` makes a larger one of it", v.Name)
 	case v.Driver == sandbox.StorageCeph:
 	case v.SizeBytes == 0:
-		return sandbox.Conflictf("volume %s was made without a size, and nothing limits it but its disk: copy its files into one with a size", v.Name)
+		return sandbox.Conflictf("volume %s was made without a size, and nothing limits it but its disk: clone it into one with a size", v.Name)
 	case size < v.SizeBytes:
 		return sandbox.Invalidf("size of %s: volume %s has %s and cannot shrink", sandbox.ShowBytes(size), v.Name, sandbox.ShowBytes(v.SizeBytes))
 	}

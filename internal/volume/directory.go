@@ -33,6 +33,14 @@ func (d *directory) files(id sandbox.VolumeID) string {
 
 func (d *directory) use(ctx context.Context, do func(context.Context) error) error { return do(ctx) }
 
+// missing is the error for a volume that is not in the directory. Errors: ErrNotFound, unless the directory itself is not there.
+func (d *directory) missing(id sandbox.VolumeID) error {
+	if d.own {
+		return d.keeper.unknown(id)
+	}
+	return cmp.Or(d.there(), sandbox.NotFoundf("the files of volume %s are not in the %s of node %s", id, d.name(), d.keeper.cfg.Node))
+}
+
 // lacks is the error for a volume that has been made, and is not there.
 func (d *directory) lacks() error {
 	return sandbox.Conflictf("its files are not in the %s of node %s: is the file system mounted there that all nodes share?", d.name(), d.keeper.cfg.Node)
@@ -59,7 +67,7 @@ func (d *directory) there() error {
 func (d *directory) open(ctx context.Context, id sandbox.VolumeID) (string, error) {
 	_, err := os.Stat(d.files(id)) //nolint:gosec // the id has the form of one
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", cmp.Or(d.there(), d.keeper.unknown(id))
+		return "", d.missing(id)
 	}
 	if err != nil {
 		return "", fmt.Errorf("look for volume %s: %w", id, err)

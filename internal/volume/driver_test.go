@@ -190,6 +190,30 @@ esac
 	}
 }
 
+// TestPluginLetsGo has a program detach what is of no use: after an attach whose answer names no directory, and when the machine is purged.
+func TestPluginLetsGo(t *testing.T) {
+	k, dir := machineWith(t, "one"), t.TempDir()
+	script := `#!/bin/sh
+cd ` + dir + `
+case $1 in
+attach) touch attached; cat answer ;;
+detach) rm -f attached ;;
+esac
+`
+	succeed(t, os.WriteFile(filepath.Join(k.cfg.Plugins, "disks"), []byte(script), 0o700))
+	v := &agentv1.Volume{Id: string(sandbox.NewVolumeID()), Storage: &agentv1.Storage{Driver: string(sandbox.StorageExec), Parameters: map[string]string{"plugin": "disks"}}}
+	for _, answer := range []string{"no JSON", `{"path":"/no/such/directory"}`} {
+		succeed(t, os.WriteFile(filepath.Join(dir, "answer"), []byte(answer), 0o600))
+		if err := k.put(t.Context(), v, false); err == nil || exists(filepath.Join(dir, "attached")) {
+			t.Errorf("%s: %v; want an error, and the volume detached", answer, err)
+		}
+	}
+	succeed(t, os.WriteFile(filepath.Join(dir, "answer"), []byte(`{"path":"`+dir+`"}`), 0o600), k.put(t.Context(), v, false), Purge(t.Context(), k.cfg))
+	if exists(filepath.Join(dir, "attached")) {
+		t.Error("it is attached after a purge")
+	}
+}
+
 // TestPurge checks that files in other directories go or stay as the class of their volume says.
 func TestPurge(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()

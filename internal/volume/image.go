@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/internal/volume/remote"
 )
 
 // A volume with a size has its files in a disk of its own: an ext4 file system in the file disk.img beside its directory files, where that is mounted.
@@ -68,7 +69,7 @@ func (k *Keeper) mountDisk(ctx context.Context, dir string) error {
 	if mounted, err := isMount(files); err != nil || mounted {
 		return err
 	}
-	if err := runTool(ctx, "mount", "-t", "ext4", "-o", "loop,nosuid,nodev", disk, files); err != nil {
+	if err := runTool(ctx, "mount", "-t", "ext4", "-o", "loop,nosuid,nodev,"+remote.KeepRoom, disk, files); err != nil {
 		return sandbox.Conflictf("%v; a volume with a size needs loop devices: in a container, give it the machine's /dev and the capability SYS_ADMIN", err)
 	}
 	// Copies of the mount elsewhere would keep it alive when the volume is removed.

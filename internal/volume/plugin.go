@@ -137,11 +137,12 @@ func (p *plugin) attach(ctx context.Context, id sandbox.VolumeID) (string, error
 		return dir, nil
 	}
 	a, err := p.run(ctx, "attach", id, 0)
-	if err != nil {
-		return "", err
+	if info, missing := os.Stat(a.Path); err == nil && (!filepath.IsAbs(a.Path) || missing != nil || !info.IsDir()) {
+		err = sandbox.Unavailablef("plugin %s attach: path %.200q is no directory of this machine", filepath.Base(p.program), a.Path)
 	}
-	if info, err := os.Stat(a.Path); !filepath.IsAbs(a.Path) || err != nil || !info.IsDir() {
-		return "", sandbox.Unavailablef("plugin %s attach: path %.200q is no directory of this machine", filepath.Base(p.program), a.Path)
+	if err != nil {
+		_ = p.release(ctx, id) // what it may have done of it; the first error says what is wrong
+		return "", err
 	}
 	p.keeper.attach(id, a.Path)
 	return a.Path, nil

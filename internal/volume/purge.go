@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/volume/remote"
 )
 
-// Purge ends what a machine has of volumes, before its data directory is removed: disks are unmounted, and the files of volumes that are this machine's in other
+// Purge ends what a machine has of volumes, before its data directory is removed: disks are unmounted, programs detach theirs, and the files of volumes that are this machine's in other
 // directories are deleted, or kept, as their class says. Those that other machines reach too stay as they are, and what is in the bucket.
 // It comes after remote.Forget, as block devices are given up only once they are unmounted.
 func Purge(ctx context.Context, cfg Config) error {
@@ -40,13 +40,25 @@ func (k *Keeper) purge(ctx context.Context, id sandbox.VolumeID, h how) error {
 		}
 		return nil
 	}
+	if h.Driver == sandbox.StorageExec {
+		d, err := k.plugin(h)
+		if err == nil {
+			err = d.release(ctx, id)
+		}
+		if err != nil {
+			k.cfg.Log.WarnContext(ctx, "a volume may be left attached", slog.String("volume_id", string(id)), slog.Any("err", err))
+		}
+		return nil
+	}
 	dir := h.Parameters["dir"]
-	if dir == "" || h.Driver == sandbox.StorageExec {
+	if dir == "" {
 		return nil
 	}
 	d := &directory{keeper: k, dir: filepath.Clean(dir), own: true} // own: what is not there is gone
 	if h.Driver == sandbox.StoragePath || h.Reclaim == "" {         // noted by a version that did not say
-		k.cfg.Log.WarnContext(ctx, "files of a volume are left", slog.String("path", filepath.Join(d.dir, string(id))))
+		if at := filepath.Join(d.dir, string(id)); exists(at) { // its making may have failed
+			k.cfg.Log.WarnContext(ctx, "files of a volume are left", slog.String("path", at))
+		}
 		return unmountDisk(filepath.Join(d.dir, string(id)))
 	}
 	if _, err := os.Stat(d.dir); err != nil {

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,7 +108,7 @@ func (r *roaming) find(ctx context.Context, id sandbox.VolumeID) error {
 	err := r.use(ctx, func(context.Context) error {
 		_, err := os.Stat(r.file(id))
 		if errors.Is(err, fs.ErrNotExist) {
-			return cmp.Or(r.dir.there(), r.dir.keeper.unknown(id))
+			return r.dir.missing(id)
 		}
 		if err != nil {
 			return fmt.Errorf("look for volume %s: %w", id, err)

@@ -75,6 +75,7 @@ func TestRoamingDiskKeepsToItsSize(t *testing.T) {
 		t.Errorf("a smaller size: %v", err)
 	}
 	succeed(t, r.write(t, r.one, "large", 20<<20))
+	keepsItsRoom(t, r.one, r.id, r.file)
 	_, err := r.one.ReleaseVolume(ctx, &agentv1.ReleaseVolumeRequest{VolumeId: r.GetId()})
 	succeed(t, err, r.two.put(ctx, r.Volume, true))
 	dir, err := New(r.two.cfg).Files(ctx, r.id) // as after a restart

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -131,4 +132,26 @@ func TestCopyBrokenOff(t *testing.T) {
 	if _, err := k.Files(t.Context(), ids[1]); whole != nil || !errors.Is(err, sandbox.ErrNotFound) {
 		t.Errorf("a whole copy: %v; one that broke off: %v", whole, err)
 	}
+}
+
+// keepsItsRoom wants a disk without holes, and mounted so that the kernel punches none by and by.
+func keepsItsRoom(t *testing.T, k *Keeper, id sandbox.VolumeID, disk string) {
+	t.Helper()
+	files, err := k.Files(t.Context(), id)
+	var file, inside unix.Stat_t
+	succeed(t, err, unix.Stat(disk, &file), unix.Stat(files, &inside))
+	options, err := os.ReadFile(fmt.Sprintf("/proc/fs/ext4/loop%d/options", unix.Minor(inside.Dev)))
+	if file.Blocks*512 < file.Size || !strings.Contains(string(options), "noinit_itable") {
+		t.Errorf("%d of %d bytes are taken, with the options %q, %v", file.Blocks*512, file.Size, options, err)
+	}
+}
+
+func TestDiskKeepsItsRoom(t *testing.T) {
+	needRoot(t)
+	k := newKeeper(t)
+	t.Cleanup(func() { succeed(t, Unmount(k.cfg.Dir)) })
+	id, _ := k.sized(t, 32<<20, "")
+	_, err := k.ResizeVolume(t.Context(), &agentv1.ResizeVolumeRequest{VolumeId: id, SizeBytes: 256 << 20})
+	succeed(t, err)
+	keepsItsRoom(t, k, sandbox.VolumeID(id), filepath.Join(k.cfg.Dir, id, diskFile))
 }

@@ -12,6 +12,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
+// KeepRoom is the option of ext4 without which the kernel zeroes unused tables by and by. A loop device does that by punching holes, which gives away room
+// that was taken for the volume; and a new file has zeros anyway.
+const KeepRoom = "noinit_itable"
+
 // Disk is an ext4 file system in a file that several machines reach. Two that mount it would ruin it, so a machine has the file's lock for as long as its
 // kernel has the file system, whatever becomes of this process.
 type Disk struct {
@@ -54,7 +58,7 @@ func (d *Disk) mount(ctx context.Context) error {
 		return sandbox.Conflictf("its disk: %v; a volume with a size needs loop devices: in a container, give it the machine's /dev and the capability SYS_ADMIN", err)
 	}
 	defer func() { _ = device.Close() }() // the mount has it
-	if err := unix.Mount(device.Name(), d.Dir(), "ext4", unix.MS_NOSUID|unix.MS_NODEV, ""); err != nil {
+	if err := unix.Mount(device.Name(), d.Dir(), "ext4", unix.MS_NOSUID|unix.MS_NODEV, KeepRoom); err != nil {
 		return sandbox.Conflictf("its disk cannot be mounted: %v; have e2fsck look at %s", err, d.file)
 	}
 	return unix.Mount("", d.Dir(), "", unix.MS_PRIVATE, "") // copies elsewhere would keep it in use
