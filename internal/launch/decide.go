@@ -2,6 +2,7 @@ package launch
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -84,7 +85,7 @@ func waits(r *Record, peers []gossip.Peer, targets []gossip.Target) string {
 		return "machine 1 asks its targets whether they are a cluster already"
 	}
 	text := fmt.Sprintf("machine %d waits for machine %d, which founds the cluster", r.Number, Founder)
-	var met, silent []string
+	var met, silent, strange []string
 	for _, p := range peers {
 		if p.There {
 			met = append(met, fmt.Sprintf("%d (%s)", p.Number, p.Name))
@@ -94,7 +95,9 @@ func waits(r *Record, peers []gossip.Peer, targets []gossip.Target) string {
 		}
 	}
 	for _, t := range targets {
-		if t.Tried && !t.Reached && !t.Self {
+		if errors.Is(t.Err, sandbox.ErrDenied) {
+			strange = append(strange, t.Host)
+		} else if t.Tried && !t.Reached && !t.Self {
 			silent = append(silent, t.Host)
 		}
 	}
@@ -103,6 +106,9 @@ func waits(r *Record, peers []gossip.Peer, targets []gossip.Target) string {
 	}
 	if len(silent) > 0 {
 		text += "; no answer yet from " + strings.Join(silent, ", ")
+	}
+	if len(strange) > 0 {
+		text += "; launched with another token: " + strings.Join(strange, ", ")
 	}
 	return text
 }

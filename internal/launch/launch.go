@@ -3,6 +3,7 @@ package launch
 import (
 	"cmp"
 	"context"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"io"
@@ -108,10 +109,14 @@ func WasRefused(dataDir string) bool {
 
 // Check refuses to launch the machine, which runs, as something else than it is. Errors: ErrConflict.
 func Check(cfg *config.Config, o Options) error {
-	if _, err := Read(Path(cfg.DataDir)); errors.Is(err, sandbox.ErrNotFound) {
+	was, err := Read(Path(cfg.DataDir))
+	if errors.Is(err, sandbox.ErrNotFound) {
 		return sandbox.Conflictf("a daemon runs on %s that was not launched: stop it by `cloister down`, then launch it; its sandboxes go on", cfg.DataDir)
 	}
-	_, err := launchRecord(cfg, &o)
+	next, err := launchRecord(cfg, &o)
+	if err == nil && subtle.ConstantTimeCompare(next.Key, was.Key) != 1 {
+		return sandbox.Conflictf("this machine waits for a cluster with another token: `cloister down` stops it; then launch it again")
+	}
 	return err
 }
 
@@ -141,6 +146,8 @@ func launchRecord(cfg *config.Config, o *Options) (Record, error) {
 		}
 	case record.Refused != "":
 		err = record.Retry(o.Number, key)
+	case o.Token != "" && neverJoined(cfg.DataDir) == nil && !datadir.IsServer(cfg.DataDir): // it only waits, perhaps for a mistake in its token
+		record.Key = key
 	case o.Token != "":
 		err = record.Again(cmp.Or(o.Number, record.Number), key)
 	}

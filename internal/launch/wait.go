@@ -71,10 +71,11 @@ func (w *waiting) await(ctx context.Context, c *Circle) error {
 	record := c.kept()
 	began, tick := time.Now(), time.NewTicker(askServers)
 	defer tick.Stop()
+	later := latecomers{}
 	for {
 		v, err := Decide(&record, w.cfg.NodeName, c.circle.Peers(), c.targets.List(), time.Since(began) < patience)
 		if err == nil {
-			err = refusedBy(c.targets.List())
+			err = later.refusal(c.targets.List())
 		}
 		switch {
 		case err != nil:
@@ -102,10 +103,17 @@ func (w *waiting) await(ctx context.Context, c *Circle) error {
 	}
 }
 
-// refusedBy returns why a target lets the machine in by no means: nobody has to wait for that to change.
-func refusedBy(targets []gossip.Target) error {
+// latecomers are the targets that did not have another token when they were first dialed.
+type latecomers map[string]bool
+
+// refusal returns why a target that was there first does not let the machine in. Where it came later with another token, the mistake is more likely its own,
+// and this machine goes on waiting.
+func (l latecomers) refusal(targets []gossip.Target) error {
 	for _, t := range targets {
-		if errors.Is(t.Err, sandbox.ErrDenied) {
+		switch {
+		case !errors.Is(t.Err, sandbox.ErrDenied):
+			l[t.Host] = l[t.Host] || t.Tried
+		case !l[t.Host]:
 			return t.Err
 		}
 	}

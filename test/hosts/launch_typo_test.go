@@ -1,0 +1,40 @@
+package hosts_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// TestLaunchWithATypo has a machine go on waiting when its target comes with another token, and that one be corrected.
+func TestLaunchWithATypo(t *testing.T) {
+	lab := harness.NewLab(t)
+	early, late := lab.Machine("early"), lab.Machine("late")
+	launch := func(m *harness.Machine, id, token, want string) {
+		t.Helper()
+		if out, _ := m.Launch(t.Context(), "--id", id, "--token", token, late.Addr.String()); !strings.Contains(out, want) {
+			t.Fatalf("launch %s: %s; want %q", m.Name, out, want)
+		}
+	}
+	says := func(want string) {
+		t.Helper()
+		eventually(t, time.Minute, func() error {
+			if got := machineOf(t.Context(), early).Waits; !strings.Contains(got, want) {
+				return fmt.Errorf("the early one says %q; want %q", got, want)
+			}
+			return nil
+		})
+	}
+	launch(early, "3", phrase, "waits for machine 1")
+	launch(late, "2", phrase+"x", "waits for machine 1")
+	says("launched with another token: " + late.Addr.String())
+	launch(late, "2", phrase, "`cloister down` stops it")
+	if out, code := try(t, late, "down"); code != 0 {
+		t.Fatalf("down: exit code %d, %s", code, out)
+	}
+	launch(late, "2", phrase, "waits for machine 1")
+	says("there are 2 (late)")
+}
