@@ -122,12 +122,19 @@ func (nodes nodeList) nodeNamed(text string) (sandbox.NodeID, bool) {
 }
 
 func (nodes nodeList) nodeBy(text string) (cluster.Node, bool) {
+	var like []cluster.Node
 	for _, n := range nodes {
-		if strings.EqualFold(text, n.Name) || text == string(n.ID) || text != "" && text == hostOf(n.Address) {
+		if text == n.Name || text == string(n.ID) || text != "" && text == hostOf(n.Address) {
 			return n, true
 		}
+		if strings.EqualFold(text, n.Name) {
+			like = append(like, n)
+		}
 	}
-	return cluster.Node{}, false
+	if len(like) != 1 { // names may differ in their case alone
+		return cluster.Node{}, false
+	}
+	return like[0], true
 }
 
 // hostOf returns the host of HOST:PORT; empty where there is none.
