@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/engine/qemu/boot"
+	"github.com/cloister-dev/cloister/internal/retry"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -31,6 +32,8 @@ type Machine struct {
 	Network string
 	// Paced has one processor, and a clock that counts its instructions: timeouts inside hold however busy this machine is.
 	Paced bool
+	// Silence is how long its programs may say nothing, if that is less than its patience: a slow machine goes on, and one that stands still does not.
+	Silence time.Duration
 
 	dir    string
 	kernel boot.Kernel
@@ -110,11 +113,17 @@ func (m *Machine) MakeDisk(tb testing.TB, root, size string) {
 	Output(tb, ".", "mke2fs", "-q", "-F", "-t", "ext4", "-O", "^has_journal", "-E", "root_owner=0:0", "-d", root, m.File("disk"), size)
 }
 
-// Boot runs the machine until it turns itself off. One that does not in time is context.DeadlineExceeded.
+// Boot runs the machine until it turns itself off. One that does not in time, or is silent for too long, is context.DeadlineExceeded.
 func (m *Machine) Boot(tb testing.TB, patience time.Duration) error {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
+	if m.Silence > 0 {
+		var end context.CancelCauseFunc
+		ctx, end = context.WithCancelCause(ctx)
+		defer end(nil)
+		go func() { end(m.listen(ctx)) }()
+	}
 	processors, parameters := m.processors()
 	args := slices.Concat([]string{m.qemu}, m.args(m.File("console"), m.File("results")), processors, []string{
 		"-m", "2048", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
@@ -134,16 +143,29 @@ func (m *Machine) Boot(tb testing.TB, patience time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("machine: %w: %w: %s", cmp.Or(ctx.Err(), errStopped), err, says.Bytes())
+	return fmt.Errorf("machine: %w: %w: %s", cmp.Or(context.Cause(ctx), errStopped), err, says.Bytes())
+}
+
+// listen returns once the programs have been silent for too long, or ctx ends.
+func (m *Machine) listen(ctx context.Context) error {
+	for said, heard := int64(0), time.Now(); time.Since(heard) < m.Silence; {
+		if !retry.Wait(ctx, time.Second) {
+			return ctx.Err()
+		}
+		if info, err := os.Stat(m.File("results")); err == nil && info.Size() != said {
+			said, heard = info.Size(), time.Now()
+		}
+	}
+	return fmt.Errorf("silent for %v: %w", m.Silence, context.DeadlineExceeded)
 }
 
 // processors returns QEMU's arguments for them, and the kernel's parameters.
 func (m *Machine) processors() (args []string, parameters string) {
-	if !m.Paced {
-		return []string{"-accel", "tcg,thread=multi,tb-size=512", "-smp", "2"}, ""
-	}
 	// Programs at the same addresses are translated once; string instructions are emulated a byte at a time.
-	args, parameters = []string{"-accel", "tcg,tb-size=1024", "-icount", "shift=0"}, " norandmaps init_on_alloc=0"
+	args, parameters = []string{"-accel", "tcg,thread=multi,tb-size=512", "-smp", "2"}, " norandmaps init_on_alloc=0"
+	if m.Paced {
+		args = []string{"-accel", "tcg,tb-size=1024", "-icount", "shift=0"}
+	}
 	if m.arch == "amd64" {
 		return append(args, "-cpu", "max,-erms,-fsrm,-la57,-smap,-pku"), parameters + " clearcpuid=rep_good"
 	}

@@ -21,10 +21,11 @@ import (
 )
 
 const (
-	// patience is for the machine, which takes three minutes where nothing else runs. Its tests have less, so that they say
-	// where they hang.
-	patience      = 13 * time.Minute
-	suitePatience = 12 * time.Minute
+	// How long the machine takes depends on the processors that emulate it, so it is given up for its silence: no test takes
+	// that long. Patience is for one that never ends; its tests have less, so that they say where they are.
+	silence       = 4 * time.Minute
+	patience      = 30 * time.Minute
+	suitePatience = 25 * time.Minute
 
 	diskSize = "6G"
 
@@ -35,7 +36,9 @@ const (
 	// TestEngine and TestRestoredLimits, which would take the machine a minute. The pattern with a slash is last, since no
 	// pattern after one applies to whole tests.
 	testTag  = "cgroup2"
-	leaveOut = "^TestFilterVersion$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestHold$|^TestDamage$|^TestProgramIsNeverHidden$|^TestMount|BetweenGuests$|^TestLocksOverPause$|/^shared$"
+	leaveOut = "^TestFilterVersion$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestProgramIsNeverHidden$|^TestMount|BetweenGuests$|^TestLocksOverPause$|/^shared$"
+	// With parked sentries, the engine's suite runs where their control groups are made, changed, read or removed in another way.
+	parked = "^TestEngineParked$/^(Lifecycle|BrokenSpec|RestartAdopts|RestartFindsRemains|CancelledStartLeavesNothing|Stats|SaveMemory)$"
 )
 
 func TestEngine(t *testing.T) {
@@ -50,10 +53,11 @@ func TestEngine(t *testing.T) {
 		return
 	}
 	m := emulator.New(t, "veth")
+	m.Silence = silence
 	root := makeRoot(t, m)
 	m.MakeDisk(t, root, diskSize)
 	err := m.Boot(t, patience)
-	if errors.Is(err, context.DeadlineExceeded) { // not even the suite's own timeout came: it is the emulator that stands still
+	if errors.Is(err, context.DeadlineExceeded) { // tests have timeouts of their own: it is the emulator that stands still
 		t.Logf("the machine stood still, and is started anew; the end of its output:\n%s\nand of its console:\n%s",
 			last(text(t, m.File("results"))), last(text(t, m.File("console"))))
 		m.MakeDisk(t, root, diskSize)
@@ -88,7 +92,8 @@ func makeRoot(t *testing.T, m *emulator.Machine) string {
 	if err := os.Link(m.File("init"), filepath.Join(bin, "sleep")); err != nil {
 		t.Fatal(err)
 	}
-	suite := "engine /bin/engine.test -test.v -test.timeout=" + suitePatience.String() + " -test.skip=" + leaveOut + "\n"
+	run := " /bin/engine.test -test.v -test.timeout=" + suitePatience.String()
+	suite := "engine" + run + " -test.skip=^TestEngineParked$|" + leaveOut + "\nparked" + run + " -test.run=" + parked + "\n"
 	if err := os.WriteFile(filepath.Join(root, "suite"), []byte(suite), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +117,7 @@ func report(t *testing.T, m *emulator.Machine) {
 		output := said.String()
 		said.Reset()
 		t.Run(f[2], func(t *testing.T) {
-			if f[1] != "PASS" {
+			if t.Logf("%s in the machine", f[3]); f[1] != "PASS" {
 				t.Errorf("%s in the machine after %s:\n%s", f[1], f[3], output)
 			}
 		})
@@ -120,7 +125,7 @@ func report(t *testing.T, m *emulator.Machine) {
 	if strings.Contains(results, "--- SKIP") {
 		t.Errorf("a test was skipped in the machine:\n%s", results)
 	}
-	if !strings.Contains(results, "\n== engine: status 0\n") {
+	if !strings.Contains(results, "\n== engine: status 0\n") || !strings.Contains(results, "\n== parked: status 0\n") {
 		t.Errorf("the engine's tests did not end well; the end of their output:\n%s\nand of the console:\n%s", last(results), last(console))
 	}
 }
