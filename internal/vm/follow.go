@@ -185,6 +185,9 @@ func (r *run) await() string {
 			how = fmt.Sprintf("QEMU ended (%s)", state)
 		}
 	}
+	if r.process == nil {
+		how += "; how is not known, since an earlier daemon had started it"
+	}
 	if text := r.says.String(); text != "" {
 		how += ": " + text
 	}

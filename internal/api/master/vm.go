@@ -32,7 +32,7 @@ func vmToWire(v *vms.VM) machine {
 	state := string(v.Status.State)
 	return machine{
 		ID: string(v.ID), Name: v.Name, SlaveID: string(v.Node), Status: strings.ToUpper(state[:min(1, len(state))]) + state[min(1, len(state)):], Reason: v.Status.Reason, Image: v.ImageName,
-		CPU: int64(v.CPUs), Memory: v.MemoryBytes / perMB, Disk: v.DiskBytes / perGB, CreatedAt: v.CreatedAt,
+		CPU: int64(v.CPUs), Memory: v.MemoryBytes / perMB, Disk: (v.DiskBytes + perGB - 1) / perGB, CreatedAt: v.CreatedAt,
 	}
 }
 

@@ -27,7 +27,8 @@ func (mc machineCommands) envCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "env", Short: "Print what points the E2B SDKs at this machine", Args: command.Exactly(0, "no arguments"),
 		Long: "Print shell commands that set the domain, the admin key and the authorities to trust, so that programs started from that shell\n" +
-			"reach this machine with the E2B SDKs and their command line. It needs root, who may read the key; the shell does not.",
+			"reach this machine with the E2B SDKs and their command line. It needs root, who may read the key; the shell does not.\n" +
+			"Node.js reads NODE_EXTRA_CA_CERTS before any .env file: export that one in the shell, or start it by a program that reads the file.",
 		Example: "  eval \"$(sudo cloister env)\"\n  sudo cloister env --dotenv > .env\n  sudo cloister env --fish | source",
 		RunE: func(c *cobra.Command, _ []string) error {
 			vars, err := mc.environment(c)

@@ -27,7 +27,7 @@ func (vc volumeCommands) copied(c *cobra.Command, ask client.CreateVolume) error
 }
 
 func (vc volumeCommands) volumeClone() *cobra.Command {
-	most := ""
+	most, shared := "", false
 	c := &cobra.Command{
 		Use: "clone VOLUME NAME", Short: "Make a volume with the files of another one, and print its name", Long: "Make a volume with the files of another one. " + copyHelp,
 		Args: command.Exactly(2, "a volume and the name of the new one"), ValidArgsFunction: vc.Complete(1, volumeNames),
@@ -36,10 +36,11 @@ func (vc volumeCommands) volumeClone() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return vc.copied(c, client.CreateVolume{Name: args[1], From: args[0], SizeBytes: size})
+			return vc.copied(c, client.CreateVolume{Name: args[1], From: args[0], SizeBytes: size, Shared: shared})
 		},
 	}
 	c.Flags().StringVar(&most, "size", "", "the most that it may hold, as in 10GiB; default: as the other one")
+	c.Flags().BoolVar(&shared, "shared", false, "let any number of sandboxes write to it at once; default: one, also where the other one is shared")
 	return c
 }
 
