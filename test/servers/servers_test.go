@@ -37,7 +37,7 @@ func TestGluster(t *testing.T) {
 // TestNFS has server and clients in one machine, since both are parts of its kernel.
 func TestNFS(t *testing.T) {
 	root := prepare(t)
-	boot(t, machine(t, "nfsd", "nfsv4"), root, "/scripts/nfs && "+suite(t))
+	boot(t, machine(t, "nfsd", "nfsv4", "loop"), root, "/scripts/nfs && "+suite(t))
 }
 
 // TestCeph runs the servers here, and emulates their clients alone.
