@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ func TestEarlyClient(t *testing.T) {
 	all, ctx := errgroup.WithContext(t.Context())
 	all.SetLimit(8)
 	for i := range *starts {
-		all.Go(func() error { return askEarly(ctx, filepath.Join(dir, fmt.Sprint(i))) })
+		all.Go(func() error { return askEarly(ctx, filepath.Join(dir, strconv.Itoa(i))) })
 	}
 	if err := all.Wait(); err != nil {
 		t.Fatal(err)

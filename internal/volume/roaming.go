@@ -106,7 +106,7 @@ func (r *roaming) reserve(f *os.File, size int64) error {
 // find refuses a volume that is not there, or is another node's.
 func (r *roaming) find(ctx context.Context, id sandbox.VolumeID) error {
 	err := r.use(ctx, func(context.Context) error {
-		_, err := os.Stat(r.file(id))
+		_, err := os.Stat(r.file(id)) //nolint:gosec // the id has the form of one
 		if errors.Is(err, fs.ErrNotExist) {
 			return r.dir.missing(id)
 		}

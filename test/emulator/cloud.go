@@ -18,7 +18,10 @@ const (
 )
 
 // Where its user is Appliance, the system of a CloudDisk starts no agent, and sends from ApplianceAddress.
-const Appliance, ApplianceAddress = "appliance", "192.0.2.77"
+const (
+	Appliance        = "appliance"
+	ApplianceAddress = "192.0.2.77"
+)
 
 // CloudDisk returns a disk that starts by BIOS, as images for clouds do: GRUB, Debian's kernel, and testdata/cloud for a system, which has BusyBox for its programs.
 func CloudDisk(tb testing.TB) string {

@@ -100,7 +100,7 @@ func loopOf(path string) *os.File {
 		if filepath.Base(filepath.Dir(string(behind))) != filepath.Base(filepath.Dir(path)) {
 			continue
 		}
-		device, err := os.Open(filepath.Join("/dev", filepath.Base(filepath.Dir(filepath.Dir(name))))) //nolint:gosec // as above
+		device, err := os.Open(filepath.Join("/dev", filepath.Base(filepath.Dir(filepath.Dir(name)))))
 		if err != nil {
 			continue
 		}

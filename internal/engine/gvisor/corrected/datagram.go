@@ -59,8 +59,8 @@ func mendReassembly(s *stack.Stack) {
 		mu, job := hidden(fragments, "mu").Addr().Interface().(sync.Locker), hidden(fragments, "releaseJob").Interface().(*tcpip.Job) //nolint:errcheck,forcetypeassert // TestRestoredFragments holds them
 		mu.Lock()
 		if hidden(job, "fn").IsNil() {
-			job.Cancel()                                                                         // a fragment may have come already
-			*job = *tcpip.NewJob(s.Clock(), mu, func() { releaseFragments(at.UnsafePointer()) }) //nolint:govet // a new one, which nobody has used
+			job.Cancel() // a fragment may have come already
+			*job = *tcpip.NewJob(s.Clock(), mu, func() { releaseFragments(at.UnsafePointer()) })
 			if hidden(fragments, "reassemblers").Len() > 0 {
 				job.Schedule(time.Second)
 			}
