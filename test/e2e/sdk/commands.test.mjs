@@ -22,7 +22,7 @@ sandboxTest('run honours cwd, envs and user', async (s) => {
 })
 
 sandboxTest('scripts open their standard streams by name', async (s) => {
-  const r = await s.commands.run('echo err >/dev/stderr; echo out | tee /dev/stdout >/dev/null')
+  const r = await s.commands.run('echo err >/dev/stderr; echo out >/dev/stdout')
   assert.deepEqual([r.stdout, r.stderr], ['out\n', 'err\n'])
   const reading = await s.commands.run('head -1 /dev/stdin', { background: true, stdin: true })
   await s.commands.sendStdin(reading.pid, 'in\n')
