@@ -28,6 +28,9 @@ func withServers(t *testing.T) *cluster {
 
 func TestNFS(t *testing.T) {
 	c := withServers(t)
+	for _, m := range []*harness.Machine{c.one, c.two} { // with one host name, the server would take each for the other after a reboot
+		shell(t, fmt.Sprintf(`nsenter -n -t %d unshare -m sh -ec 'mount -t sysfs own /mnt; echo %s > /mnt/fs/nfs/net/nfs_client/identifier'`, m.PID(), m.Name))
+	}
 	class := c.class(t, "large nfs server=10.97.0.1 path=/large")
 	c.shared(t, class, c.one, c.two)
 	c.full(t, c.class(t, "small nfs server=10.97.0.1 path=/small version=4.2 options=nconnect=2"), 0, "overflow")
