@@ -131,10 +131,11 @@ func (m *machine) launch(ctx context.Context, rec *record, at *guestnet.Attachme
 		says.read(from) // until QEMU ends
 		cancel()        // nobody will answer
 	}()
+	limited := make(chan error, 1) // the kernel takes a while for that, and so does QEMU for its start
+	go func() { limited <- m.cfg.Groups.Put(string(m.id), process.Pid, groupSize(&rec.VM)) }()
 	r, err := m.attach(ctx, answerTimeout)
-	if err == nil {
-		r.process, r.says = process, says
-		err = m.cfg.Groups.Put(string(m.id), r.client.PID(), groupSize(&rec.VM))
+	if unlimited := <-limited; err == nil {
+		r.process, r.says, err = process, says, unlimited
 	}
 	if err == nil && m.continues() {
 		err = m.takeMemory(ctx, r)
