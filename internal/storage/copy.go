@@ -163,7 +163,7 @@ func checkGrowth(v *sandbox.Volume, size int64) error {
 		return sandbox.Conflictf("volume %s is a snapshot, and stays as it is: `cloister volume clone --size` makes a larger one of it", v.Name)
 	case v.Driver == sandbox.StorageCeph:
 	case v.SizeBytes == 0:
-		return sandbox.Conflictf("volume %s was made without a size, and nothing limits it but its disk: clone it into one with a size", v.Name)
+		return sandbox.Conflictf("volume %q was made without a size, and may take all the room that there is: clone it into one with a size", v.Name)
 	case size < v.SizeBytes:
 		return sandbox.Invalidf("size of %s: volume %s has %s and cannot shrink", sandbox.ShowBytes(size), v.Name, sandbox.ShowBytes(v.SizeBytes))
 	}
