@@ -57,6 +57,9 @@ func (c *cluster) shared(t *testing.T, class string, here, there *harness.Machin
 		b.reads("/data/notes", "one")
 		a.run("echo longer > /data/notes")
 		b.reads("/data/notes", "longer")
+		a.reads("/data/notes", "longer")
+		b.run("echo second 1<> /data/notes") // in place, where the first has written
+		a.reads("/data/notes", "second")
 		a.run("echo renamed > /data/new; mv /data/new /data/notes")
 		b.reads("/data/notes", "renamed")
 		a.run("rm /data/notes")

@@ -60,9 +60,10 @@ func parseLockRequest(name string) (r lockRequest, ok bool) {
 // ownRules are the system calls that locks take, flushes and orders, and that gVisor's file server does without.
 func ownRules() seccomp.SyscallRules {
 	return seccomp.MakeSyscallRules(map[uintptr]seccomp.SyscallRule{
-		unix.SYS_RECVMSG: seccomp.PerArg{seccomp.EqualTo(orderSocket), seccomp.AnyValue{}, seccomp.EqualTo(unix.MSG_CMSG_CLOEXEC)},
-		unix.SYS_FLOCK:   seccomp.MatchAll{},
-		unix.SYS_SYNCFS:  seccomp.MatchAll{},
+		unix.SYS_RECVMSG:   seccomp.PerArg{seccomp.EqualTo(orderSocket), seccomp.AnyValue{}, seccomp.EqualTo(unix.MSG_CMSG_CLOEXEC)},
+		unix.SYS_FLOCK:     seccomp.MatchAll{},
+		unix.SYS_SYNCFS:    seccomp.MatchAll{},
+		unix.SYS_FADVISE64: seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(0), seccomp.EqualTo(0), seccomp.EqualTo(unix.FADV_DONTNEED)},
 		unix.SYS_FCNTL: seccomp.Or{
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_DUPFD_CLOEXEC)},
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_OFD_GETLK)},
@@ -138,6 +139,9 @@ func (t *lockTable) answer(c *lisafs.Connection, id lisafs.FDID, r lockRequest) 
 	if r.op == flushFile || r.op == flushAll {
 		return "", flushOnMachine(host, r.op)
 	}
+	if r.op == dropStale {
+		return "", dropStaleOnMachine(host)
+	}
 	f, key, err := t.open(host)
 	if err != nil {
 		return "", err
@@ -183,7 +187,7 @@ func (t *lockTable) carryOut(f *lockedFile, r lockRequest) error {
 		return t.beginWrite(f)
 	case endWrite:
 		return t.endWrite(f)
-	case findRegion, flushFile, flushAll: // change no lock, and are answered before
+	case findRegion, flushFile, flushAll, dropStale: // change no lock, and are answered before
 	}
 	return unix.EINVAL
 }

@@ -91,6 +91,9 @@ func (o opened) open(t *kernel.Task) (int32, error) {
 	defer file.DecRef(t)
 	checkFlushes(file)
 	share(t.Kernel(), file)
+	if f, is := file.Impl().(*sharedFile); is {
+		f.refresh(t)
+	}
 	return t.NewFDFrom(0, file, kernel.FDFlags{CloseOnExec: o.flags&linux.O_CLOEXEC != 0})
 }
 
