@@ -190,7 +190,7 @@ esac
 	}
 }
 
-// TestPluginLetsGo has a program detach what is of no use: after an attach whose answer names no directory, and when the machine is purged.
+// TestPluginLetsGo has a program detach what is of no use: after a first attach whose answer names no directory, and when the machine is purged.
 func TestPluginLetsGo(t *testing.T) {
 	k, dir := machineWith(t, "one"), t.TempDir()
 	script := `#!/bin/sh
@@ -208,7 +208,12 @@ esac
 			t.Errorf("%s: %v; want an error, and the volume detached", answer, err)
 		}
 	}
-	succeed(t, os.WriteFile(filepath.Join(dir, "answer"), []byte(`{"path":"`+dir+`"}`), 0o600), k.put(t.Context(), v, false), Purge(t.Context(), k.cfg))
+	succeed(t, os.WriteFile(filepath.Join(dir, "answer"), []byte(`{"path":"`+dir+`"}`), 0o600), k.put(t.Context(), v, false))
+	succeed(t, os.Remove(filepath.Join(dir, "answer")))
+	if _, err := New(k.cfg).Files(t.Context(), sandbox.VolumeID(v.GetId())); err == nil || !exists(filepath.Join(dir, "attached")) {
+		t.Errorf("an attach that fails after a restart: %v; want an error, and the volume left to its sandboxes", err)
+	}
+	succeed(t, Purge(t.Context(), k.cfg))
 	if exists(filepath.Join(dir, "attached")) {
 		t.Error("it is attached after a purge")
 	}

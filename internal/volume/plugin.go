@@ -105,7 +105,11 @@ func (p *plugin) prepare(ctx context.Context, id sandbox.VolumeID, size int64, m
 		}
 	}
 	dir, err := p.attach(ctx, id)
-	if err != nil || made {
+	if made {
+		return err
+	}
+	if err != nil {
+		_ = p.release(ctx, id) // what it may have done of it, which no sandbox has yet; the first error says what is wrong
 		return err
 	}
 	return openToAll(dir)
@@ -137,12 +141,11 @@ func (p *plugin) attach(ctx context.Context, id sandbox.VolumeID) (string, error
 		return dir, nil
 	}
 	a, err := p.run(ctx, "attach", id, 0)
-	if info, missing := os.Stat(a.Path); err == nil && (!filepath.IsAbs(a.Path) || missing != nil || !info.IsDir()) {
-		err = sandbox.Unavailablef("plugin %s attach: path %.200q is no directory of this machine", filepath.Base(p.program), a.Path)
-	}
 	if err != nil {
-		_ = p.release(ctx, id) // what it may have done of it; the first error says what is wrong
 		return "", err
+	}
+	if info, err := os.Stat(a.Path); !filepath.IsAbs(a.Path) || err != nil || !info.IsDir() {
+		return "", sandbox.Unavailablef("plugin %s attach: path %.200q is no directory of this machine", filepath.Base(p.program), a.Path)
 	}
 	p.keeper.attach(id, a.Path)
 	return a.Path, nil
