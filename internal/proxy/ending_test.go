@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -431,11 +432,12 @@ func TestShutdown(t *testing.T) {
 	r.listen(t, testID, 8000, silent(entered))
 	r.listen(t, testID, 8001, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		_ = http.NewResponseController(w).Flush()
-		close(streaming)
 		<-q.Context().Done()
 	}))
 	waiting := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
-	stream := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8001")...))
+	q := r.request(t, http.MethodGet, "/", nil, toGuest("8001")...)
+	// It is a stream once the proxy has passed its head on, not once the guest has sent that.
+	stream := send(client(t), q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{GotFirstResponseByte: func() { close(streaming) }})))
 	<-entered
 	<-streaming
 	if err := r.stop(); err != nil {
