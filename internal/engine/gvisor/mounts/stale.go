@@ -8,8 +8,8 @@ import (
 	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 )
 
-// An NFS client takes changes of a file that it has open for writing for its own, and keeps its cached pages. gVisor keeps files open after the guest has
-// closed them: a machine that once wrote to a file would go on reading that, whatever others write. So each open in a shared directory drops these pages.
+// NFS and FUSE drop a file's cached pages when it is opened, and miss changes while it stays open: NFS takes them for its own where the machine may write.
+// gVisor keeps files open after the guest has closed them, and would go on reading what was. So each open in a shared directory drops these pages.
 
 const (
 	dropStale lockOp = "stale"
@@ -24,7 +24,7 @@ func dropStaleOnMachine(fd int) error {
 	if err := unix.Fstatfs(fd, &st); err != nil {
 		return err
 	}
-	if st.Type != unix.NFS_SUPER_MAGIC {
+	if st.Type != unix.NFS_SUPER_MAGIC && st.Type != unix.FUSE_SUPER_MAGIC {
 		return errNeverStale
 	}
 	if err := unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED); err != nil {
