@@ -94,7 +94,12 @@ func seal() error {
 func Within(ns *os.File, f func() error) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // for good: the thread is in another place, and ends with this
+		runtime.LockOSThread()            // for good: the thread is in another place, and ends with this
+		if unix.Gettid() == os.Getpid() { // the main one would not end, and keep all that is mounted there
+			defer runtime.UnlockOSThread()
+			done <- Within(ns, f)
+			return
+		}
 		err := unix.Unshare(unix.CLONE_FS)
 		if err == nil {
 			err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNS)
