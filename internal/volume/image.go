@@ -110,6 +110,9 @@ func (k *Keeper) growDisk(ctx context.Context, dir string, size int64) error {
 	if err := unix.Unmount(files, unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
 		return sandbox.Conflictf("somebody reads its files: try again in a moment (%v)", err)
 	}
+	if !remote.AwaitEnd(ctx, disk) {
+		return sandbox.Conflictf("a process of this machine still has its disk mounted: try again in a moment")
+	}
 	err = k.takeRoom(disk, size)
 	if err == nil {
 		err = enlarge(context.WithoutCancel(ctx), disk) // half of it would harm the files

@@ -155,3 +155,20 @@ func TestDiskKeepsItsRoom(t *testing.T) {
 	succeed(t, err)
 	keepsItsRoom(t, k, sandbox.VolumeID(id), filepath.Join(k.cfg.Dir, id, diskFile))
 }
+
+// TestResizeSparesWhatIsMounted has a disk's file system outlive its mount for a while.
+func TestResizeSparesWhatIsMounted(t *testing.T) {
+	needRoot(t)
+	k := newKeeper(t)
+	t.Cleanup(func() { succeed(t, Unmount(k.cfg.Dir)) })
+	id, files := k.sized(t, 32<<20, "")
+	copied, err := unix.OpenTree(unix.AT_FDCWD, files, unix.OPEN_TREE_CLONE|unix.O_CLOEXEC)
+	succeed(t, err)
+	ask := &agentv1.ResizeVolumeRequest{VolumeId: id, SizeBytes: 64 << 20}
+	if _, err := k.ResizeVolume(t.Context(), ask); err == nil || !strings.Contains(err.Error(), "still has its disk mounted") {
+		t.Errorf("while it is mounted elsewhere: %v", err)
+	}
+	succeed(t, unix.Close(copied))
+	_, err = k.ResizeVolume(t.Context(), ask)
+	succeed(t, err)
+}

@@ -87,6 +87,20 @@ func takeLoop(control, f *os.File) (*os.File, error) {
 	return device, nil
 }
 
+// AwaitEnd reports whether the file system in a file has ended in time. It outlives its mount in a process that was just born with a copy of all mounts.
+func AwaitEnd(ctx context.Context, path string) bool {
+	for until := time.Now().Add(lockPatience); ; {
+		device := loopOf(path)
+		if device == nil {
+			return true
+		}
+		_ = device.Close() // nothing was written
+		if time.Now().After(until) || !retry.Wait(ctx, lockPause) {
+			return false
+		}
+	}
+}
+
 // loopOf returns the device of a file whose file system lives on in a sandbox's mounts alone; nil where there is none.
 func loopOf(path string) *os.File {
 	var file unix.Stat_t
