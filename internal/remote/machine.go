@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
@@ -170,7 +171,10 @@ func (m *Machine) Upload(ctx context.Context, from, to string) (err error) {
 	return nil
 }
 
+// copyHere starts no process meanwhile: one that inherited the open file would keep it from being executed.
 func copyHere(source io.Reader, to string) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	target, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755) //nolint:gosec // a program, in a directory of the caller's own
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/pkg/sftp"
@@ -156,10 +157,18 @@ func (s *server) session(ctx context.Context, c ssh.NewChannel) {
 			_, _ = channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{code}))
 			return
 		}
-		if files, err := sftp.NewServer(channel); err == nil {
-			_ = files.Serve() // until the client has gone
-		}
+		takeFiles(channel)
 		return
+	}
+}
+
+// takeFiles serves SFTP until the client has gone. No process is started meanwhile: all servers are one process, so a command of another one
+// would inherit a program that is being written, and keep it from being executed.
+func takeFiles(channel ssh.Channel) {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if files, err := sftp.NewServer(channel); err == nil {
+		_ = files.Serve() // the client hears of what fails
 	}
 }
 
