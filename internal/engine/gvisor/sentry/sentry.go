@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 
 	"github.com/klauspost/compress/gzip"
 
@@ -56,12 +57,14 @@ func Install(dir string) (string, error) {
 	return path, removeOthers(dir, filepath.Base(path))
 }
 
-// unpack writes the program.
+// unpack writes the program. No process is started meanwhile: one that inherited the open file would keep it from being executed.
 func unpack(packed []byte, path string) error {
 	zr, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
 		return err
 	}
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	return durable.Replace(path, 0o755, func(f *os.File) error {
 		_, err := io.Copy(f, io.LimitReader(zr, maxSize))
 		return err
