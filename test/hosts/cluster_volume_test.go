@@ -33,6 +33,8 @@ func TestClusterVolumes(t *testing.T) {
 	run(strings.Repeat("kept\n", 3), "volume", "cp", "data:/notes", "-")
 	run("", "volume", "clone", "data", "more")
 	run("kept", "volume", "cp", "more:/notes", "-")
+	run("", "volume", "clone", "data", "ours", "--shared")
+	run(`"shared": true`, "volume", "show", "ours", "-o", "json")
 
 	run("ok", "storage-class", "create", "common", "--driver", "path", "-p", "dir="+common)
 	run("common", "storage-class", "default", "common")
