@@ -25,6 +25,13 @@ func TestUnits(t *testing.T) {
 	}
 }
 
+// TestUnitHasAHome holds what systemd sets only for units with a user: `docker login` keeps its passwords there.
+func TestUnitHasAHome(t *testing.T) {
+	if !strings.Contains(packaging.Unit, "\nEnvironment=HOME=/root\n") {
+		t.Errorf("no HOME in\n%s", packaging.Unit)
+	}
+}
+
 // standIn has programs of these names run scripts instead.
 func standIn(t *testing.T, scripts map[string]string) {
 	t.Helper()
