@@ -1,10 +1,14 @@
 package store
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
 	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -37,5 +41,31 @@ func TestFullStoreTakesChangesAgain(t *testing.T) {
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// TestWarningCountsFreePages has a store whose file is more than half of its limit, and nearly empty: the limit counts the file.
+func TestWarningCountsFreePages(t *testing.T) {
+	s, err := Open(t.Context(), Config{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), QuotaBytes: 16 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close() }() // other tests look at that
+	for range 18 {
+		if err := s.PutNode(t.Context(), sandbox.Node{ID: "aaaaaa", Name: strings.Repeat("x", 500_000)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	srv := s.etcd.Server
+	srv.Backend().ForceCommit()
+	if _, err := s.client.Compact(t.Context(), srv.KV().Rev(), clientv3.WithCompactPhysical()); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	s.log = slog.New(slog.NewTextHandler(&log, nil))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // it looks once
+	if err := s.watchSize(ctx); !errors.Is(err, context.Canceled) || !strings.Contains(log.String(), "filling up") {
+		t.Errorf("%v, and the log has %q; want a warning", err, log.String())
 	}
 }
