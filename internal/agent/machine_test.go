@@ -2,6 +2,9 @@ package agent
 
 import (
 	"math"
+	"os/exec"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -76,5 +79,19 @@ func TestProcessorFeatures(t *testing.T) {
 		if diff := cmp.Diff(want, processorFeatures([]byte(text))); diff != "" {
 			t.Errorf("%q (-want +got):\n%s", text, diff)
 		}
+	}
+}
+
+// TestDiskShareIsThatOfDf leaves room for df's rounding, and for what other tests write meanwhile.
+func TestDiskShareIsThatOfDf(t *testing.T) {
+	dir := t.TempDir()
+	out, err := exec.CommandContext(t.Context(), "df", "--output=pcent", dir).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := diskShare(dir) * 100
+	_, figure, _ := strings.Cut(string(out), "\n")
+	if want, err := strconv.ParseFloat(strings.Trim(figure, " %\n"), 64); err != nil || math.Abs(got-want) > 5 {
+		t.Errorf("%.1f %% in use, and df says %q", got, out)
 	}
 }
