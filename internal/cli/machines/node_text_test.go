@@ -45,3 +45,15 @@ func TestWrapped(t *testing.T) {
 		t.Errorf("of nothing: %q", got)
 	}
 }
+
+func TestNodesShowFreeDiskAndClock(t *testing.T) {
+	for ahead, want := range map[float64]string{0: "-", 600: "10m00s ahead", -600: "10m00s behind"} {
+		n := client.Node{UsedDisk: 0.75, ClockAheadSeconds: ahead}
+		n.Machine.DiskBytes = 8 << 30
+		var table strings.Builder
+		nodeTable(&table, []client.Node{n}, false)
+		if !strings.Contains(table.String(), "\t2GiB\t"+want+"\t") {
+			t.Errorf("%q; want 2GiB free, and the clock as %s", table.String(), want)
+		}
+	}
+}
