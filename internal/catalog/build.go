@@ -92,7 +92,11 @@ func (c *Catalog) BuildTemplate(ctx context.Context, spec BuildSpec) (sandbox.Te
 	if err != nil {
 		return sandbox.Template{}, sandbox.Build{}, err
 	}
-	return c.StartBuild(ctx, string(t.ID), b.ID, spec.Recipe)
+	started, under, err := c.StartBuild(ctx, string(t.ID), b.ID, spec.Recipe)
+	if err != nil { // nobody learns the build's id, to start it again
+		c.abandonBuild(ctx, t.ID, b.ID, err)
+	}
+	return started, under, err
 }
 
 // AnnounceBuild records that a build of a template will be asked for, and makes the template where there is none of the
@@ -230,12 +234,9 @@ func (c *Catalog) plan(ctx context.Context, t sandbox.Template, id string, r Rec
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
 	next.message.Cache, next.message.Engine = string(t.Project), string(t.Engine)
 	if r.FromTemplate != "" {
-		from, base, err := c.ResolveBuild(ctx, r.FromTemplate)
+		base, err := c.baseOf(ctx, t, id, r.FromTemplate)
 		if err != nil {
 			return task{}, err
-		}
-		if from.Kind == sandbox.TemplateSnapshot {
-			return task{}, sandbox.Unsupportedf("template %q is a snapshot: want one that was built to build from", r.FromTemplate)
 		}
 		next.message.BaseImageDigest, next.message.BaseGuest, next.message.BaseConfig = base.ImageDigest, wire.GuestToWire(base.Guest), wire.ConfigToWire(&base)
 		if r.StartCommand == "" {
@@ -250,6 +251,18 @@ func (c *Catalog) plan(ctx context.Context, t sandbox.Template, id string, r Rec
 	release, err := c.pinFiles(next.files)
 	next.release = release
 	return next, err
+}
+
+// baseOf returns the build that build id of t is to start from. Where trying again would not find one, the waiting build fails.
+func (c *Catalog) baseOf(ctx context.Context, t sandbox.Template, id, ref string) (sandbox.Build, error) {
+	from, base, err := c.ResolveBuild(ctx, ref)
+	if err == nil && from.Kind == sandbox.TemplateSnapshot {
+		err = sandbox.Unsupportedf("template %q is a snapshot: want one that was built to build from", ref)
+	}
+	if b, _ := t.Build(id); b.State == sandbox.BuildWaiting && (errors.Is(err, sandbox.ErrNotFound) || errors.Is(err, sandbox.ErrUnsupported)) {
+		c.abandonBuild(ctx, t.ID, id, err)
+	}
+	return base, err
 }
 
 // inherit has a build take over the processes of the template that it builds on, which run there as they did before.
