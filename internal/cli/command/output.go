@@ -65,10 +65,21 @@ func (a *App) Encode(v any) error {
 
 // plain takes away the braces and quotes of JSON; the encoder quotes what needs it.
 func plain(n *yaml.Node) {
-	n.Style = 0
+	if n.Tag != "!!str" || isWord(n.Value) {
+		n.Style = 0
+	}
 	for _, c := range n.Content {
 		plain(c)
 	}
+}
+
+// isWord reports whether readers of YAML 1.1 take a text for one too without quotes: to them, no is false and 1:30 is 90.
+func isWord(text string) bool {
+	lower := strings.ToLower(text)
+	if slices.Contains([]string{"", "y", "n", "yes", "no", "on", "off"}, lower) {
+		return false
+	}
+	return lower[0] == '/' || 'a' <= lower[0] && lower[0] <= 'z'
 }
 
 // Row writes one line of a table.

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -26,5 +27,19 @@ func TestFormats(t *testing.T) {
 	}
 	if got := Pairs(map[string]string{"b": "2", "a": "1"}); got != "a=1,b=2" {
 		t.Error(got)
+	}
+}
+
+// TestYAMLStaysTextForOldReaders has texts that YAML 1.1, as PyYAML reads it, takes for something else.
+func TestYAMLStaysTextForOldReaders(t *testing.T) {
+	for text, want := range map[string]string{
+		"no": `"no"`, "On": `"On"`, "y": `"y"`, "1:30": `"1:30"`, "=": `"="`, "<<": `"<<"`, "1_000": `"1_000"`, "": `""`, "node": "node", "/srv": "/srv",
+	} {
+		var out strings.Builder
+		a := App{Output: FormatYAML}
+		a.Out = &out
+		if err := a.Encode(map[string]string{text: text}); err != nil || out.String() != want+": "+want+"\n" {
+			t.Errorf("%q: %q, %v; want it as %s", text, out.String(), err, want)
+		}
 	}
 }
