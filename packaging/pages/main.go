@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
@@ -57,7 +58,7 @@ func manual(c *cobra.Command, files map[string]func(io.Writer) error) {
 		}
 	}
 	c.DisableAutoGenTag = true
-	header := &doc.GenManHeader{Title: "CLOISTER", Section: "1", Source: "Cloister", Manual: "Cloister"}
+	header := &doc.GenManHeader{Title: strings.ToUpper(manualName(c)), Section: "1", Source: "Cloister", Manual: "Cloister"}
 	name := "man/" + manualName(c) + ".1.gz"
 	files[name] = func(w io.Writer) error {
 		zw, err := gzip.NewWriterLevel(w, gzip.BestCompression)
