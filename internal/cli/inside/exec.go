@@ -31,7 +31,7 @@ type execFlags struct {
 
 func (f *execFlags) add(c *cobra.Command, p *Place) {
 	c.Flags().StringVarP(&f.user, "user", "u", "", "`user` of the "+p.Kind+"; default: "+p.User)
-	c.Flags().StringVarP(&f.cwd, "workdir", "w", "", "`directory` to start in; default: the template's WORKDIR, else the default user's home")
+	c.Flags().StringVarP(&f.cwd, "workdir", "w", "", "`directory` to start in; default: "+p.Dir)
 	c.Flags().StringArrayVarP(&f.env, "env", "e", nil, "environment `KEY=VALUE`; may be given again")
 }
 

@@ -22,8 +22,8 @@ type Place struct {
 	Path *regexp.Regexp
 	// Names suggests those that run.
 	Names command.Names
-	// User says whom commands act as that name nobody.
-	User string
+	// User says whom commands act as that name nobody, and Dir where those start that name no directory.
+	User, Dir string
 	// Open opens the way to the agent inside, acting as the given user there.
 	Open func(ctx context.Context, ref, user string) (*reach.Guest, error)
 }

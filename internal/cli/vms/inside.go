@@ -21,7 +21,7 @@ var remotePath = regexp.MustCompile(`(?s)^([a-z0-9][a-z0-9-]*):(.*)$`)
 // inside is what can be done in virtual machines, by the agent that sandboxes have too.
 func (vc commands) inside() *inside.Place {
 	return &inside.Place{
-		App: vc.App, Group: "vm", Kind: "virtual machine", Ref: "NAME", Path: remotePath, Names: vmNames, User: "the one who was made at its first start",
+		App: vc.App, Group: "vm", Kind: "virtual machine", Ref: "NAME", Path: remotePath, Names: vmNames, User: "the one who was made at its first start", Dir: "the user's home",
 		Open: vc.open,
 	}
 }
