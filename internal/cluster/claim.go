@@ -6,36 +6,49 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cloister-dev/cloister/internal/retry"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
-// ClaimForResume makes sure that nobody brings a sandbox back elsewhere while its node makes it run: until release is called,
-// nothing else is decided about it here, and the record by which it could be brought back is gone. h follows a sandbox that
-// was moved meanwhile. Errors: ErrUnavailable for one that is being brought back.
+// ClaimForResume prevents a recovery on another node while the sandbox's node resumes it. It holds the sandbox's lock until release
+// is called, and deletes its replica record. It waits for a move or a recovery in progress, and updates h to the new node.
+// Errors: ErrUnavailable if a recovery cannot finish now.
 func (c *Cluster) ClaimForResume(ctx context.Context, h *Held) (permitted bool, release func(), err error) {
 	for {
 		release, err = c.Locks.Acquire(ctx, h.Box.ID)
 		if err != nil {
 			return false, nil, err
 		}
-		box, ok := c.Index.Get(h.Box.ID)
-		if !ok || box.NodeID == h.Box.NodeID && box.State != sandbox.StateMigrating {
-			if !c.Records.IsLostAtHome(h.Box.ID) {
-				break
-			}
-			release()
-			return false, nil, sandbox.Unavailablef("sandbox %s is being brought back: its node %s has lost it; try again", h.Box.ID, h.Box.NodeID)
+		box, known := c.Index.Get(h.Box.ID)
+		r, _ := c.Records.Replica(h.Box.ID)
+		if !r.Returning && (!known || box.NodeID == h.Box.NodeID && box.State != sandbox.StateMigrating) {
+			break
 		}
 		release()
+		if r.Returning && (!c.Fleet.IsReady(r.Home) || !retry.Wait(ctx, settleInterval)) {
+			return false, nil, c.recovering(h.Box.ID, r.Home)
+		}
 		if *h, err = c.Hold(ctx, h.Box.ID); err != nil {
 			return false, nil, err
 		}
 	}
-	if err := c.WithdrawReplicas(ctx, h.Box.ID); err != nil {
+	switch {
+	case c.Records.IsLostAtHome(h.Box.ID):
+		err = sandbox.Unavailablef("sandbox %s is being brought back: its node %s has lost it; try again", h.Box.ID, h.Box.NodeID)
+	case c.Records.Elsewhere(h.Box.ID, h.Box.NodeID):
+		err = c.recovering(h.Box.ID, c.HomeOf(h.Box.ID))
+	default:
+		err = c.WithdrawReplicas(ctx, h.Box.ID)
+	}
+	if err != nil {
 		release()
 		return false, nil, err
 	}
 	return true, release, nil
+}
+
+func (c *Cluster) recovering(id sandbox.ID, on sandbox.NodeID) error {
+	return sandbox.Unavailablef("sandbox %s is being recovered on node %s; retry later", id, c.Fleet.NameOf(on))
 }
 
 // WithdrawReplicas removes the record by which a paused sandbox could be brought back elsewhere, by compare-and-swap. The caller

@@ -27,6 +27,9 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r sandbox.Replica) erro
 	if !ok || box.State != sandbox.StatePaused || box.Generation != r.Generation || box.NodeID != r.Home {
 		return sandbox.Conflictf("sandbox %s is not paused as it was", r.ID)
 	}
+	if mg.cluster.Records.Elsewhere(r.ID, r.Home) { // the index names the old node until a recovery has finished
+		return sandbox.Conflictf("sandbox %s is being recovered on another node", r.ID)
+	}
 	agent, err := mg.cluster.Agent(r.Home)
 	if err != nil {
 		return err
@@ -44,7 +47,13 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r sandbox.Replica) erro
 		err = mg.cluster.Replicas.CreateReplica(ctx, r)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("record the replicas of sandbox %s: %w", r.ID, err), mg.cluster.ReloadReplica(ctx, r.ID))
+		reloadErr := mg.cluster.ReloadReplica(ctx, r.ID)
+		if _, stored := mg.cluster.Records.Replica(r.ID); !stored && !errors.Is(err, sandbox.ErrNotFound) && !errors.Is(err, sandbox.ErrConflict) {
+			// A write that timed out can still commit. This entry makes a resume delete the record.
+			r.Holders, r.Bucket = nil, false
+			mg.cluster.Records.SetReplica(r.ID, &r)
+		}
+		return errors.Join(fmt.Errorf("record the replicas of sandbox %s: %w", r.ID, err), reloadErr)
 	}
 	mg.cluster.Records.SetReplica(r.ID, &r)
 	mg.cluster.Note(ctx, cluster.Event{Type: "replicated", NodeID: r.Home, SandboxID: r.ID, Message: "a copy of what it is paused in is kept by " + mg.keepers(&r)})
@@ -73,6 +82,9 @@ func (mg *Migrator) recoverBox(ctx context.Context, r sandbox.Replica, to sandbo
 	if mg.cluster.Records.KillPending(r.ID) {
 		return nil
 	}
+	if box, ok := mg.cluster.Index.Get(r.ID); ok && !r.Returning && box.Generation > r.Generation && box.Checkpoint != r.Checkpoint {
+		return mg.cluster.WithdrawReplicas(ctx, r.ID) // the sandbox has run since: this replica would lose its writes
+	}
 	next := r
 	next.Home, next.Generation, next.Returning = to, r.Generation+1, true
 	next.Holders = slices.DeleteFunc(slices.Clone(r.Holders), func(n sandbox.NodeID) bool { return n == to })
@@ -80,14 +92,20 @@ func (mg *Migrator) recoverBox(ctx context.Context, r sandbox.Replica, to sandbo
 	next.Generation = max(next.Generation, p.Generation+1) // 0 where there is none
 	at := sandbox.Placement{ID: r.ID, Node: to, Generation: next.Generation}
 	at.AddStale(r.Home)
-	if err := mg.cluster.Replicas.MoveReplica(ctx, r, next, at); err != nil {
-		return errors.Join(fmt.Errorf("bring sandbox %s back: %w", r.ID, err), mg.cluster.ReloadReplica(ctx, r.ID))
-	}
-	mg.cluster.Records.SetReplica(r.ID, &next)
-	if err := mg.cluster.ReloadPlacement(ctx, r.ID); err != nil {
+	if err := mg.commitRecovery(ctx, r, next, at); err != nil {
 		return err
 	}
 	return mg.takeReplica(ctx, next)
+}
+
+// commitRecovery replaces a replica record and the sandbox's placement in one transaction. After an error it reloads both,
+// because the transaction may have committed.
+func (mg *Migrator) commitRecovery(ctx context.Context, old, next sandbox.Replica, at sandbox.Placement) error {
+	if err := mg.cluster.Replicas.MoveReplica(ctx, old, next, at); err != nil {
+		return errors.Join(fmt.Errorf("recover sandbox %s: %w", old.ID, err), mg.cluster.ReloadReplica(ctx, old.ID), mg.cluster.ReloadPlacement(ctx, old.ID))
+	}
+	mg.cluster.Records.SetReplica(old.ID, &next)
+	return mg.cluster.ReloadPlacement(ctx, old.ID)
 }
 
 // finishRecovery has the new home of a sandbox take it, where an earlier attempt broke off.
@@ -97,7 +115,54 @@ func (mg *Migrator) finishRecovery(ctx context.Context, r sandbox.Replica) error
 		return nil
 	}
 	defer release()
+	if current, ok := mg.cluster.Records.Replica(r.ID); !ok || !current.Same(r) {
+		return nil // the record changed after the job was planned
+	}
 	return mg.takeReplica(ctx, r)
+}
+
+// revertRecovery returns a sandbox to a node that had it before, after the recovery has lost its target and every replica.
+// Errors: ErrConflict if no online node has the sandbox in the record's checkpoint.
+func (mg *Migrator) revertRecovery(ctx context.Context, r sandbox.Replica) error {
+	release, ok := mg.cluster.Locks.Try(r.ID)
+	if !ok {
+		return nil
+	}
+	defer release()
+	p, _ := mg.cluster.Records.Placement(r.ID)
+	for _, node := range p.Stale {
+		if !mg.cluster.Fleet.Hears(node) || mg.cluster.Records.KillPending(r.ID) {
+			continue
+		}
+		box, known, err := mg.ask(ctx, r.ID, node)
+		if err == nil && known && !box.Received && box.Checkpoint == r.Checkpoint && (box.State == sandbox.StatePaused || box.State == sandbox.StateMigrating) {
+			return mg.revertTo(ctx, r, &box, p.Generation)
+		}
+	}
+	return sandbox.Conflictf("no online node has checkpoint %s of sandbox %s", r.Checkpoint, r.ID)
+}
+
+// revertTo assigns the sandbox to the node that has box. A node raises a generation only when a sandbox returns from a move, so
+// the sandbox departs first. If the last step fails, runReconcile completes it.
+func (mg *Migrator) revertTo(ctx context.Context, r sandbox.Replica, box *sandbox.Sandbox, placed int64) error {
+	agent, err := mg.cluster.Agent(box.NodeID)
+	if err != nil {
+		return err
+	}
+	if box.State == sandbox.StatePaused {
+		if _, err := agent.Depart(ctx, &agentv1.DepartRequest{Id: string(r.ID)}); err != nil {
+			return fmt.Errorf("revert the recovery of sandbox %s: %w", r.ID, wire.FromNode(box.NodeID, err))
+		}
+	}
+	next := r
+	next.Home, next.Returning, next.Holders = box.NodeID, false, nil
+	next.Generation = max(placed, box.Generation) + 2 // above the generation after a departure here, or an arrival at the target
+	at := sandbox.Placement{ID: r.ID, Node: next.Home, Generation: next.Generation}
+	at.AddStale(r.Home)
+	if err := mg.commitRecovery(ctx, r, next, at); err != nil {
+		return err
+	}
+	return mg.giveBack(ctx, r.ID, next.Home, next.Generation)
 }
 
 // takeReplica has a node go on with a sandbox from the copy that it, or the bucket, has. It is paused there, and not guarded

@@ -18,6 +18,8 @@ const (
 	// jobRecover brings a paused sandbox back whose node is given up, at node; jobFinish goes on with that.
 	jobRecover jobKind = "recover"
 	jobFinish  jobKind = "finish"
+	// jobRevert returns a sandbox to its earlier node after its recovery has lost the target and every replica.
+	jobRevert jobKind = "revert"
 	// jobUnrecord removes a record that says nothing any more.
 	jobUnrecord jobKind = "unrecord"
 	// jobGuard copies what a sandbox is paused in to node, or to the bucket where node is empty.
@@ -174,17 +176,20 @@ func (p *copyPlan) recoveries() {
 		home := p.node(r.Home)
 		switch {
 		case p.gone(r.Home), p.bereft(r.ID):
-			if to := p.newHome(r); to != nil && !p.add(Job{kind: jobRecover, Node: to.id, replica: r}) {
-				return
+			if to := p.newHome(r); to != nil {
+				p.add(Job{kind: jobRecover, Node: to.id, replica: r})
+			} else if r.Returning {
+				p.add(Job{kind: jobRevert, replica: r})
 			}
 		case r.Returning && home.ready:
-			if !p.add(Job{kind: jobFinish, Node: r.Home, replica: r}) {
-				return
-			}
+			p.add(Job{kind: jobFinish, Node: r.Home, replica: r})
 		case !r.Returning && home.ready:
 			if box := paused[r.ID]; box == nil || box.NodeID != r.Home || box.Generation > r.Generation {
 				p.add(Job{kind: jobUnrecord, replica: r})
 			}
+		}
+		if len(p.jobs) >= p.most {
+			return
 		}
 	}
 }
@@ -226,6 +231,9 @@ func (p *copyPlan) guards() {
 			continue
 		}
 		r := p.records[box.ID]
+		if r.Returning {
+			continue // the index names the old node until the recovery has finished
+		}
 		if r.Generation != box.Generation {
 			r = sandbox.Replica{}
 		}

@@ -22,6 +22,8 @@ const (
 	maxCopies      = 4
 	// copyBackoff is how long a job that failed is left alone.
 	copyBackoff = 15 * time.Second
+	// finishBackoff replaces copyBackoff for the last step of a recovery, which resumes wait for.
+	finishBackoff = 2 * time.Second
 	// joinedFor is how long a node counts as new.
 	joinedFor = 10 * time.Minute
 )
@@ -29,7 +31,7 @@ const (
 // Copies is what runReplicas remembers from one round to the next.
 type Copies struct {
 	mu sync.Mutex
-	// active and failed are jobs by key.
+	// active and failed are jobs by key. failed has the time at which each job may run again.
 	active map[string]struct{}
 	failed map[string]time.Time
 	// replicas are the checkpoints that nodes keep for others; joined is when nodes registered first here.
@@ -122,9 +124,13 @@ func (p *Copies) end(j *Job, err error, now time.Time) {
 	key := j.key()
 	delete(p.active, key)
 	delete(p.writing, j.inBucket())
-	maps.DeleteFunc(p.failed, func(_ string, at time.Time) bool { return now.Sub(at) >= copyBackoff })
-	if err != nil {
-		p.failed[key] = now
+	maps.DeleteFunc(p.failed, func(_ string, until time.Time) bool { return !now.Before(until) })
+	switch {
+	case err == nil:
+	case j.kind == jobFinish:
+		p.failed[key] = now.Add(finishBackoff)
+	default:
+		p.failed[key] = now.Add(copyBackoff)
 	}
 }
 
@@ -177,8 +183,8 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	defer p.mu.Unlock()
 	skip := make(map[string]struct{}, len(p.active)+len(p.failed))
 	maps.Copy(skip, p.active)
-	for key, at := range p.failed {
-		if now.Sub(at) < copyBackoff {
+	for key, until := range p.failed {
+		if now.Before(until) {
 			skip[key] = struct{}{}
 		}
 	}
@@ -202,6 +208,8 @@ func (mg *Migrator) carryCopy(ctx context.Context, j Job) {
 		err = mg.recoverBox(work, j.replica, j.Node)
 	case jobFinish:
 		err = mg.finishRecovery(work, j.replica)
+	case jobRevert:
+		err = mg.revertRecovery(work, j.replica)
 	case jobUnrecord:
 		err = mg.unrecord(work, j.replica)
 	case jobGuard:
