@@ -143,8 +143,9 @@ var mayImport = map[string][]string{
 	"internal/cli/machines":  {"internal/cli/command", "internal/cli/sandboxes", "internal/sandbox", "internal/textfile", "internal/config", "internal/daemon", "internal/datadir", "internal/enroll", "internal/launch", "internal/socket", "internal/install", "internal/client", "internal/auth", "internal/reach", "internal/bench", "internal/inventory", "internal/bundle", "internal/remote", "internal/fleet", "internal/machine", "internal/smoke"},
 	"internal/cli":           {"internal/cli/...", "internal/sandbox", "internal/config", "internal/client", "internal/reach"},
 
-	"internal/fstest":    nil,
-	"internal/nfsserver": nil,
+	"internal/socket/sockettest": nil,
+	"internal/fstest":            nil,
+	"internal/nfsserver":         nil,
 	// The parts of the engine that run inside a sentry, or beside it.
 	"internal/engine/gvisor/corrected": nil,
 	"internal/engine/gvisor/mounts":    {"internal/engine/gvisor/corrected", "internal/engine/gvisor/packet", "internal/inherit"},

@@ -15,7 +15,8 @@ import (
 const headTimeout = 30 * time.Second
 
 // idleTimeout is how long a connection without a request is kept: longer than clients keep theirs, so that it is they who
-// close it, and no request meets a closing connection.
+// close it, and no request meets a closing connection. TCP keep-alive detects dead clients. An HTTP/2 PING would not do: some
+// SDKs read from a connection only during a call.
 const idleTimeout = 620 * time.Second
 
 // front is one listener with what answers on it.
@@ -47,7 +48,6 @@ func newFront(name string, l net.Listener, h http.Handler) *front {
 		ReadHeaderTimeout: headTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: 256 << 10,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 2048, MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,
-			SendPingTimeout: 30 * time.Second, PingTimeout: 15 * time.Second,
 		},
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // handlers log what matters; the rest is clients' noise
 	}}

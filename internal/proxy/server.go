@@ -18,7 +18,8 @@ import (
 )
 
 // Limits towards clients. Streams may be silent for as long as they like, so only heads and unused connections have
-// time limits; MaxConnections bounds the rest.
+// time limits; MaxConnections bounds the rest. TCP keep-alive detects dead clients. An HTTP/2 PING would not do: some
+// SDKs read from a connection only during a call.
 const (
 	readHeaderTimeout = 15 * time.Second
 	idleTimeout       = 620 * time.Second // what the SDKs' other hosts allow
@@ -26,8 +27,6 @@ const (
 	maxStreams        = 2048 // an SDK opens up to 2000 at once
 	streamWindow      = 4 << 20
 	connWindow        = 16 << 20
-	pingAfter         = 30 * time.Second
-	pingTimeout       = 15 * time.Second
 	lastWords         = time.Second // for answers to requests that a shutdown has cut
 )
 
@@ -114,8 +113,6 @@ func (p *Proxy) server(handler http.Handler) *http.Server {
 			MaxConcurrentStreams:          maxStreams,
 			MaxReceiveBufferPerStream:     streamWindow,
 			MaxReceiveBufferPerConnection: connWindow,
-			SendPingTimeout:               pingAfter,
-			PingTimeout:                   pingTimeout,
 		},
 	}
 }

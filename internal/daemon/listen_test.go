@@ -1,0 +1,12 @@
+package daemon
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/socket/sockettest"
+)
+
+func TestAPIKeepsIdleHTTP2Connections(t *testing.T) {
+	sockettest.KeepsIdleHTTP2(t, func() *http.Server { return newFront("api", nil, http.NotFoundHandler()).server })
+}
