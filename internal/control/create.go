@@ -180,6 +180,9 @@ func (c *Control) admit(req *CreateRequest) error {
 	return errors.Join(cluster.CheckMetadata(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check())
 }
 
+// ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.
+func (c *Control) ownTokens() bool { return len(c.routing.ProxiesBehind(sandbox.RightsTokens)) == 0 }
+
 func (c *Control) createMessage(t sandbox.Template, b sandbox.Build, req CreateRequest) (*agentv1.CreateRequest, error) {
 	own := cluster.OrElse(b.Resources, c.cluster.Limits.DefaultResources)
 	want := cluster.OrElse(req.Resources, own)
@@ -196,7 +199,7 @@ func (c *Control) createMessage(t sandbox.Template, b sandbox.Build, req CreateR
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet, IdempotencyKey: req.IdempotencyKey,
 		CustomSize: want != own, Guest: wire.GuestToWire(b.Guest), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),
-		OwnToken: len(c.routing.ProxiesBehind(sandbox.RightsTokens)) == 0,
+		OwnToken: c.ownTokens(),
 	}
 	if req.AutoPause {
 		kind, err := wire.KindToWire(req.AutoPauseKind)

@@ -91,7 +91,7 @@ func (c *Control) Fork(ctx context.Context, id sandbox.ID, req ForkRequest) ([]F
 	}
 	defer c.unsave(ctx, h, saved)
 	msg := forkMessage(h.Box, point, req.Timeout)
-	msg.Metadata = sandbox.Marked(ctx, msg.GetMetadata())
+	msg.Metadata, msg.OwnToken = sandbox.Marked(ctx, msg.GetMetadata()), c.ownTokens()
 	return c.startForks(ctx, h, msg, req.Count), nil
 }
 

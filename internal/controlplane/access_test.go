@@ -82,3 +82,19 @@ func TestSignatureAfterARestart(t *testing.T) {
 		t.Errorf("while its node does not answer: %v", err)
 	}
 }
+
+// TestForksHaveOwnTokens checks that a node cannot derive the client token of a fork.
+func TestForksHaveOwnTokens(t *testing.T) {
+	c := clustertest.NewCluster(t, nil)
+	box := mustCreate(t, c, control.CreateRequest{Timeout: time.Minute, Secure: true})
+	forks, err := c.Control.Fork(t.Context(), box.ID, control.ForkRequest{Count: 2, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range forks {
+		token := c.Routing.AccessToken(f.Sandbox)
+		if f.Err != nil || token == sandbox.AccessToken(c.Routing.Secret, f.Sandbox.ID) || token == c.Routing.AgentToken(f.Sandbox) {
+			t.Errorf("fork %s: a node knows its client token (error: %v)", f.Sandbox.ID, f.Err)
+		}
+	}
+}
