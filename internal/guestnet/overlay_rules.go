@@ -9,6 +9,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 // The names of the sets that only a table with an overlay has.
@@ -49,6 +51,7 @@ func (r ruleSet) overlayRules() overlayRules {
 	began := r.beganInOverlay()
 	out := overlayRules{
 		source: [][]expr.Any{
+			rule(tunnel, ipv4(expr.CmpOpEq), connectsToAgent(), sameNetwork(), drop),
 			rule(tunnel, ipv4(expr.CmpOpEq), sameNetwork(), accept),
 			rule(tunnel, ipv4(expr.CmpOpEq), fromMachine(), accept),
 			rule(tunnel, drop),
@@ -101,8 +104,24 @@ func (r ruleSet) guarded() [][]expr.Any {
 		return nil
 	}
 	return [][]expr.Any{
+		rule(r.toOverlay(), connectsToAgent(), verdict(expr.VerdictDrop)),
 		rule(r.toOverlay(), sameNetwork(), verdict(expr.VerdictAccept)),
 		rule(r.toOverlay(), verdict(expr.VerdictDrop)),
+	}
+}
+
+// connectsToAgent matches the first packet of a TCP connection to the guest agent's port. The agent accepts its own token, which
+// copies of the sandbox may know, so only a proxy may reach it.
+func connectsToAgent() []expr.Any {
+	const synAck, syn = 0x12, 0x02
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(sandbox.AgentPort)},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{synAck}, Xor: []byte{0}},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{syn}},
 	}
 }
 

@@ -164,3 +164,17 @@ func TestOverlayRestored(t *testing.T) {
 		t.Errorf("an overlay over the node's own range: %v", err)
 	}
 }
+
+// TestAgentPortIsClosedInNetworks checks that members reach each other's guest agent only through a proxy.
+func TestAgentPortIsClosedInNetworks(t *testing.T) {
+	l := newLab(t)
+	m := l.overlay()
+	a, b := l.joined(m, "a", "10.176.1.2", "x"), l.joined(m, "b", "10.176.1.3", "x")
+	var agent netip.AddrPort
+	must(t, l.enter(b, func() (err error) {
+		agent, err = l.serve(netip.AddrPortFrom(b.GuestAddr, sandbox.AgentPort).String())
+		return err
+	}))
+	l.wantReach(a, port("10.176.1.3", l.serveGuest(b)), "10.176.1.2")
+	l.wantNoReach(a, port("10.176.1.3", agent))
+}

@@ -18,21 +18,23 @@ type pass struct {
 	token, signature string
 }
 
-// noToken is what the agent gets for a token that is not the sandbox's: it refuses that as it refuses any other.
+// noToken replaces a token or a signature that the proxy has not verified. The agent rejects it.
 const noToken = "-"
 
 // passFor exchanges what a request shows for what the agent wants. What is not the sandbox's own gives nothing that opens it.
 func (rs *resolver) passFor(ctx context.Context, dest destination, client netip.Addr) (pass, *failure) {
 	r, v := dest.route, dest.visitor
 	switch {
-	case dest.port != GuestAgentPort || r.Agent == "":
+	case r.Agent == "":
 		return pass{}, nil
 	case v.token != "" && r.Access.OpenedBy(v.token):
 		return pass{token: r.Agent}, nil
+	case dest.port != GuestAgentPort: // any other token or signature belongs to the application
+		return pass{}, nil
 	case v.token != "":
 		return pass{token: noToken}, nil
 	case v.signed.Signature == "" || rs.signatures == nil:
-		return pass{}, nil
+		return pass{signature: noToken}, nil
 	case dest.form == formSignature: // by which it was found
 		return pass{signature: v.signed.Sign(r.Agent)}, nil
 	case !rs.guessers.mayAsk(client):
@@ -50,7 +52,7 @@ func (rs *resolver) passFor(ctx context.Context, dest destination, client netip.
 		return pass{signature: signed.Sign(r.Agent)}, nil
 	case errors.Is(err, sandbox.ErrNotFound), errors.Is(err, sandbox.ErrInvalid):
 		rs.guessers.missed(client)
-		return pass{}, nil
+		return pass{signature: noToken}, nil
 	}
 	return pass{}, unrouted(ctx, dest.target, err)
 }
@@ -82,12 +84,13 @@ func (c *checked) add(s sandbox.Signed) {
 
 // resigned returns a query with the signature that the agent wants.
 func (p pass) resigned(query string) string {
-	if p.signature == "" {
+	if p.signature == "" || query == "" {
 		return query
 	}
 	parts := strings.Split(query, "&")
 	for i, part := range parts {
-		if name, _, _ := strings.Cut(part, "="); name == "signature" {
+		escaped, _, _ := strings.Cut(part, "=")
+		if name, err := url.QueryUnescape(escaped); err == nil && name == "signature" {
 			parts[i] = "signature=" + url.QueryEscape(p.signature)
 		}
 	}

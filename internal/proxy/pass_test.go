@@ -11,7 +11,7 @@ import (
 )
 
 // TestAgentsToken checks what the agent gets where it demands another token than clients have: its own for theirs, and nothing that opens
-// it for anything else. Other servers get what was sent.
+// it for anything else. A client's token reaches no port.
 func TestAgentsToken(t *testing.T) {
 	signed := sandbox.Signed{Path: "a b", Operation: "read", User: "user"}
 	own := "/files?username=user&path=a+b&signature=" + url.QueryEscape(signed.Sign("agent")) + "&x=%2F"
@@ -21,21 +21,24 @@ func TestAgentsToken(t *testing.T) {
 		header []string
 		want   string
 	}{
-		"a client's token":    {"/metrics", append(agent, headerAccess, "client"), "/metrics [agent]"},
-		"twice":               {"/metrics", append(agent, headerAccess, "client", headerAccess, "x"), "/metrics [agent]"},
-		"the agent's":         {"/metrics", append(agent, headerAccess, "agent"), "/metrics [-]"},
-		"a wrong one":         {"/metrics", append(agent, headerAccess, "wrong"), "/metrics [-]"},
-		"none":                {"/metrics?a=1", agent, "/metrics?a=1 []"},
-		"signed":              {"/files?username=user&path=a+b&signature=v1_x&x=%2F", agent, own + " []"},
-		"signed, by path":     {"/sandbox/" + string(testID) + "/49983/files?username=user&path=a+b&signature=v1_x&x=%2F", nil, own + " []"},
-		"signed, found by it": {"/files?username=user&path=a+b&signature=v1_x&x=%2F", nil, own + " []"},
-		"signed by the agent": {own, agent, own + " []"},
-		"signed for another":  {"/files?username=user&path=a+b&signature=v1_o", agent, "/files?username=user&path=a+b&signature=v1_o []"},
-		"signed and a token":  {"/files?username=user&path=a+b&signature=v1_x", append(agent, headerAccess, "wrong"), "/files?username=user&path=a+b&signature=v1_x [-]"},
-		"a server in the box": {"/", append(toGuest("8000"), headerAccess, "client"), "/ [client]"},
-		"signature elsewhere": {"/metrics?signature=v1_x", agent, "/metrics?signature=v1_x []"},
+		"a client's token":       {"/metrics", append(agent, headerAccess, "client"), "/metrics [agent]"},
+		"twice":                  {"/metrics", append(agent, headerAccess, "client", headerAccess, "x"), "/metrics [agent]"},
+		"the agent's":            {"/metrics", append(agent, headerAccess, "agent"), "/metrics [-]"},
+		"a wrong one":            {"/metrics", append(agent, headerAccess, "wrong"), "/metrics [-]"},
+		"none":                   {"/metrics?a=1", agent, "/metrics?a=1 []"},
+		"signed":                 {"/files?username=user&path=a+b&signature=v1_x&x=%2F", agent, own + " []"},
+		"signed, by path":        {"/sandbox/" + string(testID) + "/49983/files?username=user&path=a+b&signature=v1_x&x=%2F", nil, own + " []"},
+		"signed, found by it":    {"/files?username=user&path=a+b&signature=v1_x&x=%2F", nil, own + " []"},
+		"signed by the agent":    {own, agent, "/files?username=user&path=a+b&signature=-&x=%2F []"},
+		"signed for another":     {"/files?username=user&path=a+b&signature=v1_o", agent, "/files?username=user&path=a+b&signature=- []"},
+		"signed and a token":     {"/files?username=user&path=a+b&signature=v1_x", append(agent, headerAccess, "wrong"), "/files?username=user&path=a+b&signature=v1_x [-]"},
+		"another port":           {"/", append(toGuest("8000"), headerAccess, "client"), "/ [agent]"},
+		"an application's token": {"/?signature=a", append(toGuest("8000"), headerAccess, "mine"), "/?signature=a [mine]"},
+		"escaped parameter":      {"/files?path=a&%73ignature=x&signature=y", agent, "/files?path=a&signature=-&signature=- []"},
+		"unparsable query":       {"/files?path=a&signature=x&signature_expiration=%zz", agent, "/files?path=a&signature=-&signature_expiration=%zz []"},
+		"signature elsewhere":    {"/metrics?signature=v1_x", agent, "/metrics?signature=- []"},
 	} {
-		for protocol, c := range map[string]*http.Client{"h1": client(t), "h2c": h2cClient(t)} {
+		for protocol, newClient := range map[string]func(testing.TB) *http.Client{"h1": client, "h2c": h2cClient} {
 			t.Run(name+" "+protocol, func(t *testing.T) {
 				r := newRig(t, nil)
 				r.set(testID, sandbox.Route{State: sandbox.StateRunning, Generation: 2, Secure: true, Access: sandbox.SumOf("client"), Agent: "agent"})
@@ -49,7 +52,7 @@ func TestAgentsToken(t *testing.T) {
 				})
 				r.listen(t, testID, GuestAgentPort, echo)
 				r.listen(t, testID, 8000, echo)
-				if _, body := do(t, c, r.request(t, http.MethodGet, tt.path, nil, tt.header...)); strings.TrimSpace(body) != tt.want {
+				if _, body := do(t, newClient(t), r.request(t, http.MethodGet, tt.path, nil, tt.header...)); strings.TrimSpace(body) != tt.want {
 					t.Errorf("the guest saw %s, want %s", body, tt.want)
 				}
 			})

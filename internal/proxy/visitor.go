@@ -41,11 +41,11 @@ type visitor struct {
 
 // visitorOf reads what may count; of a sandbox that is not resumed for some alone, nothing.
 func visitorOf(t target, r sandbox.Route, h head) visitor {
-	if t.port != GuestAgentPort || r.Access == "" {
+	if r.Access == "" {
 		return visitor{}
 	}
 	v := visitor{token: h.fields.Get(headerAccess), signed: t.signed}
-	if t.form != formSignature && v.token == "" && t.path == "/files" {
+	if t.port == GuestAgentPort && t.form != formSignature && v.token == "" && t.path == "/files" {
 		if signed, err := signedOf(h); err == nil {
 			v.signed = signed
 		}
