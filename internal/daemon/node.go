@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"runtime"
 	"strings"
@@ -229,6 +230,11 @@ func (d *daemon) overlayAddress() string {
 	return withPort(at, d.cfg.OverlayAddr)
 }
 
+// outboundRules limit the addresses that the daemon connects to for callers who are not administrators.
+func (d *daemon) outboundRules() outbound.Rules {
+	return outbound.Rules{Denied: d.cfg.DeniedRanges(), Guests: []netip.Prefix{d.cfg.Range(), d.cfg.Overlay()}, Allowed: d.cfg.OutboundHosts}
+}
+
 func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
 	guest, err := d.guestProgram(ctx)
 	if err != nil {
@@ -236,7 +242,7 @@ func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
 	}
 	images, err := image.New(image.Config{
 		Dir: d.path("node", "images"), CacheDir: d.cfg.CacheDir, Guest: guest, Logger: d.log, AnswerTimeout: d.cfg.RegistryTimeout,
-		Outbound: outbound.Rules{Denied: d.cfg.DeniedRanges(), Allowed: d.cfg.OutboundHosts},
+		Outbound: d.outboundRules(),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open images: %w", err)

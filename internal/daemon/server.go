@@ -15,7 +15,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/enroll"
 	"github.com/cloister-dev/cloister/internal/history"
 	"github.com/cloister-dev/cloister/internal/member"
-	"github.com/cloister-dev/cloister/internal/outbound"
 	"github.com/cloister-dev/cloister/internal/people"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/sso"
@@ -72,7 +71,7 @@ func (d *daemon) buildServer(ctx context.Context) error {
 		Limits:    d.limits(),
 		Authority: d.cluster.authority, Members: st, Tokens: st, Gate: d.cluster, CertificateLife: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), Presences: st, Listed: d.cluster.proxies,
 		Policy:    policy,
-		UploadDir: d.path("server", "uploads"), WebhookDir: d.path("server", "webhooks"), Outbound: outbound.Rules{Denied: d.cfg.DeniedRanges(), Allowed: d.cfg.OutboundHosts},
+		UploadDir: d.path("server", "uploads"), WebhookDir: d.path("server", "webhooks"), Outbound: d.outboundRules(),
 		About: cluster.About{Version: d.version, APIURL: d.cfg.PublicAPIURL, ProxyURL: d.cfg.PublicProxyURL, Ready: d.ready.Load},
 	})
 	if err != nil {

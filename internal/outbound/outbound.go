@@ -22,10 +22,12 @@ import (
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
-// Rules say which addresses are refused. The zero value refuses the machine itself and link-local addresses.
+// Rules say which addresses are refused. The zero value refuses this host and the addresses that no sandbox may reach.
 type Rules struct {
 	// Denied are further ranges. Where there are any, so are the private ones of IPv6.
 	Denied []netip.Prefix
+	// Guests are the ranges of sandboxes and VMs. They are refused regardless of Denied.
+	Guests []netip.Prefix
 	// Allowed are hosts, as HOST or HOST:PORT, that may be dialed wherever they are.
 	Allowed []string
 }
@@ -130,12 +132,12 @@ func (r Rules) refuses(a netip.Addr) bool {
 		a = netip.AddrFrom4([4]byte(whole[12:]))
 	}
 	switch {
-	case a.IsLoopback(), a.IsUnspecified(), a.IsLinkLocalUnicast(), a.IsMulticast(), a.Is4() && a.As4()[0] == 0:
+	case a.IsLoopback(), a.IsUnspecified(), a.IsLinkLocalUnicast(), a.IsMulticast():
 		return true
 	case a.Is6() && a.IsPrivate() && len(r.Denied) > 0:
 		return true
 	}
-	return slices.ContainsFunc(r.Denied, func(p netip.Prefix) bool { return p.Contains(a) }) || own(a)
+	return slices.ContainsFunc(slices.Concat(sandbox.NeverReached(), r.Guests, r.Denied), func(p netip.Prefix) bool { return p.Contains(a) }) || own(a)
 }
 
 // own reports whether an address is this machine's.

@@ -19,11 +19,15 @@ func TestRefusedAddresses(t *testing.T) {
 	for text, refused := range map[string]bool{
 		"127.0.0.1": true, "127.9.9.9": true, "::1": true, "0.0.0.0": true, "0.1.2.3": true, "::": true, "169.254.169.254": true, "fe80::1%lo": true,
 		"224.0.0.1": true, "10.1.2.3": true, "::ffff:10.1.2.3": true, "::ffff:127.0.0.1": true, "64:ff9b::a01:203": true, "64:ff9b::7f00:1": true, "fd00::1": true,
+		"168.63.129.16": true, "100.100.100.200": true, "192.0.0.192": true, "240.0.0.1": true, "64:ff9b::a83f:8110": true,
 		"192.0.2.1": false, "192.168.1.1": false, "2001:db8::1": false, "64:ff9b::c000:201": false,
 	} {
 		if got := rules.refuses(netip.MustParseAddr(text)); got != refused {
 			t.Errorf("%s refused: %v", text, got)
 		}
+	}
+	if !(Rules{Guests: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16")}}).refuses(netip.MustParseAddr("198.18.0.2")) {
+		t.Error("a guest's address is not refused")
 	}
 	if (Rules{}).refuses(netip.MustParseAddr("fd00::1")) {
 		t.Error("without closed ranges the private ones of IPv6 are refused")
