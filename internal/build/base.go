@@ -58,21 +58,22 @@ func (b *Builder) setBase(key string, f fetched) {
 }
 
 // baseKey names a request's image where that is the same for a while; "" where the source is a file that may change at any
-// time. Who has other credentials may see other images.
-func baseKey(r *image.Request) string {
+// time. The key includes everything that decides whether the caller may pull the image.
+func baseKey(o *order) string {
+	r := &o.image
 	for _, text := range r.Sources {
 		s, err := image.ParseSource(text)
 		if err != nil || s.Kind != image.KindRegistry && s.Kind != image.KindDebian {
 			return ""
 		}
 	}
-	sum := sha256.Sum256([]byte(strings.Join(append(slices.Clone(r.Sources), r.Username, r.Password), "\x00")))
+	sum := sha256.Sum256([]byte(strings.Join(append(slices.Clone(r.Sources), r.Username, r.Password, o.cache, fmt.Sprint(r.Asker)), "\x00")))
 	return hex.EncodeToString(sum[:])
 }
 
 // fetchBase returns the image that the sources of a build with steps give. One that was fetched lately is used again.
 func (b *Builder) fetchBase(ctx context.Context, bd *build, o *order) (image.Built, error) {
-	key := baseKey(&o.image)
+	key := baseKey(o)
 	if f, ok := b.base(key); ok && key != "" && !o.force {
 		if _, err := b.images.Get(ctx, f.Digest); err == nil {
 			bd.note(stepBase, fmt.Sprintf("CACHED base image %s, fetched at %s", f.Source, f.at.UTC().Format(time.RFC3339)))
