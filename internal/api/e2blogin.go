@@ -15,7 +15,11 @@ func e2bLogin(cfg Config) []exchange.Route {
 		r.Body = http.MaxBytesReader(w, r.Body, exchange.MaxBody)
 		token := r.PostFormValue(field)
 		k, err := cfg.Auth.Authenticate(r.Context(), token)
-		return token, k, err == nil && k.Session
+		if err != nil || !k.Session {
+			return token, k, false
+		}
+		exchange.SignedIn(r, k.User)
+		return token, k, true
 	}
 	return []exchange.Route{
 		{Method: "GET", Path: "/e2b/api/cli", Handle: page(cliPage, "../../")},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/cloister-dev/cloister/internal/access"
 	"github.com/cloister-dev/cloister/internal/api"
 	"github.com/cloister-dev/cloister/internal/audit"
 	"github.com/cloister-dev/cloister/internal/client"
@@ -68,7 +69,8 @@ func asRoot(h http.Handler) http.Handler {
 // that says who it was, and nothing else has one.
 func TestEachChangeIsRecorded(t *testing.T) {
 	c := clustertest.NewCluster(t, nil)
-	handler := audited(t, c)
+	var current http.Handler // each route gets an empty record, so that anonymous requests stay below their limit
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { current.ServeHTTP(w, r) })
 	root := &caller{handler: asRoot(handler)}
 	type who struct {
 		*caller
@@ -82,18 +84,14 @@ func TestEachChangeIsRecorded(t *testing.T) {
 		}
 	}
 	wildcard := regexp.MustCompile(`\{\w+\}`)
-	last, unknown := int64(0), 0
 	for _, r := range api.Rights() {
 		method, path, _ := strings.Cut(r.Pattern, " ")
 		if path == "/metrics" {
 			continue // the cluster serves none
 		}
+		current = audited(t, c)
+		last := int64(0)
 		for _, one := range callers {
-			if one.role == "" && r.Role != "everybody" || r.Pattern == "POST /v1/sessions" || r.Pattern == "POST /v1/password" || r.Pattern == "POST /v1/workshops/{id}/join" { // what is sent opens nothing
-				if unknown++; unknown > 60 {
-					continue // beyond that they are only counted
-				}
-			}
 			w := one.do(method, wildcard.ReplaceAllString(path, absent)+"?signature=hunter2", `{"secret":"hunter2"}`, "X-Request-Id", "r1")
 			got := decode[[]client.AuditRecord](t, root.do("GET", "/v1/audit?after="+strconv.FormatInt(last, 10), ""))
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
@@ -288,5 +286,26 @@ func TestRecordSaysWhatWasTried(t *testing.T) {
 		if e.On != tt.on || e.Made != tt.made || (w.Code < http.StatusBadRequest) != (tt.made != "") {
 			t.Errorf("%s %s %s: %d %s, recorded as %+v", tt.method, tt.path, tt.body, w.Code, w.Body, e)
 		}
+	}
+}
+
+// TestAnonymousRequestsDoNotFillTheRecord sends requests without credentials to every route.
+func TestAnonymousRequestsDoNotFillTheRecord(t *testing.T) {
+	c := clustertest.NewCluster(t, nil)
+	handler := audited(t, c)
+	root, anonymous := &caller{handler: asRoot(handler)}, &caller{handler: handler}
+	const perMinute = 60
+	for _, r := range api.Rights() {
+		method, path, _ := strings.Cut(r.Pattern, " ")
+		for range perMinute + 1 {
+			if method != http.MethodGet && r.Needs == access.Public {
+				anonymous.do(method, strings.NewReplacer("{", "", "}", "").Replace(path), "{}")
+			}
+		}
+	}
+	root.create(t, `{"templateID":"base"}`)
+	got := decode[[]client.AuditRecord](t, root.do("GET", "/v1/audit?limit=1000", ""))
+	if len(got) != perMinute+1 || !slices.ContainsFunc(got, func(r client.AuditRecord) bool { return r.Status == http.StatusCreated }) {
+		t.Errorf("%d records, want %d anonymous requests and one create", len(got), perMinute)
 	}
 }

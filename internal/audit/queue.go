@@ -9,7 +9,7 @@ import (
 const (
 	// maxWaiting bounds the records that wait for a disk, which take some 20 MiB then.
 	maxWaiting = 1 << 16
-	// maxUnknown is how many refusals of callers whom nobody knows have a line of their own in each minute. Others are counted: whoever reaches the
+	// maxUnknown is how many anonymous requests have a line of their own in each minute. Others are counted: whoever reaches the
 	// API could push all else out of the record.
 	maxUnknown = 60
 	unknownPer = time.Minute
@@ -38,7 +38,7 @@ func newQueue() queue { return queue{filled: make(chan struct{}, 1)} }
 func (q *queue) add(r Record) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if r.Status == http.StatusUnauthorized {
+	if r.Anonymous || r.Status == http.StatusUnauthorized {
 		q.endMinute(r.Time)
 		if q.unknown++; q.unknown > maxUnknown {
 			q.last = r

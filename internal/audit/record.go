@@ -35,6 +35,8 @@ type Record struct {
 	Reason string `json:"reason,omitempty"`
 	// Times is for how many requests the record stands, where that is not one.
 	Times int64 `json:"times,omitempty"`
+	// Anonymous marks a request that no key, session, token or signature allowed. Such records are rate-limited. It is not stored.
+	Anonymous bool `json:"-"`
 }
 
 // Entry is a record as it is kept.
