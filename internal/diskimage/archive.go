@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path"
 	"slices"
@@ -33,10 +34,12 @@ func checkOneDisk(names []string) error {
 
 // unzip reads the only disk of an archive.
 func unzip(f *os.File, size int64) (io.Reader, error) {
-	r, err := zip.NewReader(f, size)
+	archive := &readBudget{ReaderAt: f, left: maxZipDirectory}
+	r, err := zip.NewReader(archive, size)
 	if err != nil {
 		return nil, err
 	}
+	archive.left = math.MaxInt64
 	var only *zip.File
 	var names []string
 	for _, file := range r.File {
@@ -85,4 +88,21 @@ func nextDisk(r *tar.Reader) (string, error) {
 			return head.Name, nil
 		}
 	}
+}
+
+// maxZipDirectory limits the list of files in a zip archive, in bytes. The zip package holds the whole list in memory.
+const maxZipDirectory = 4 << 20
+
+// readBudget fails after a number of bytes has been read.
+type readBudget struct {
+	io.ReaderAt
+	left int64
+}
+
+// ReadAt implements io.ReaderAt.
+func (b *readBudget) ReadAt(p []byte, offset int64) (int, error) {
+	if b.left -= int64(len(p)); b.left < 0 {
+		return 0, sandbox.Invalidf("the archive's list of files is larger than %d MiB: want an archive with one disk", maxZipDirectory>>20)
+	}
+	return b.ReaderAt.ReadAt(p, offset)
 }

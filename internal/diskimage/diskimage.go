@@ -20,6 +20,8 @@ import (
 	"time"
 	"unicode"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/cloister-dev/cloister/internal/cluster"
 	"github.com/cloister-dev/cloister/internal/durable"
 	"github.com/cloister-dev/cloister/internal/outbound"
@@ -53,7 +55,7 @@ type Config struct {
 	Uploads uploads
 	// Dir has the files.
 	Dir string
-	// Outbound says where images are fetched from for callers who do not rule the cluster.
+	// Outbound says where images are fetched from for callers who are not administrators of the cluster.
 	Outbound outbound.Rules
 	Convert  Convert
 	// Debian is nil where no images are made of packages.
@@ -65,13 +67,15 @@ type Images struct {
 	cluster *cluster.Cluster
 	cfg     Config
 	work    jobs
+	// unpacking has one slot for each file that is being decompressed or converted.
+	unpacking *semaphore.Weighted
 
 	mu sync.Mutex
 }
 
 // New returns the images of a cluster.
 func New(cl *cluster.Cluster, cfg Config) *Images {
-	return &Images{cluster: cl, cfg: cfg, work: jobs{all: make(map[string]*job)}}
+	return &Images{cluster: cl, cfg: cfg, work: jobs{all: make(map[string]*job)}, unpacking: semaphore.NewWeighted(maxUnpacking)}
 }
 
 // State is how far an image is.
@@ -101,6 +105,8 @@ type Request struct {
 	File, URL, Debian string
 	// By is the id of the key that asks; empty for root.
 	By string
+	// Anywhere allows a URL on this host or in a closed network. It is for administrators of the cluster.
+	Anywhere bool
 }
 
 // maxVersion is how long the version of an image may be, in bytes.
@@ -135,7 +141,7 @@ func (im *Images) Add(ctx context.Context, req Request) (Image, error) {
 	}
 	switch {
 	case req.URL != "":
-		return im.fetch(ctx, &out, req.URL)
+		return im.fetch(ctx, &out, &req)
 	case req.Debian != "":
 		return im.build(ctx, &out, req.Debian)
 	}

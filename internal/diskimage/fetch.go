@@ -143,13 +143,13 @@ func (im *Images) Run(ctx context.Context) {
 }
 
 // fetch begins to make an image of a file elsewhere.
-func (im *Images) fetch(ctx context.Context, out *sandbox.DiskImage, from string) (Image, error) {
-	u, err := url.Parse(from)
+func (im *Images) fetch(ctx context.Context, out *sandbox.DiskImage, req *Request) (Image, error) {
+	u, err := url.Parse(req.URL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return Image{}, sandbox.Invalidf("URL %.200q: want one that begins with https:// or http://", from)
+		return Image{}, sandbox.Invalidf("URL %.200q: want one that begins with https:// or http://", req.URL)
 	}
 	rules := im.cfg.Outbound
-	if sandbox.ScopeOf(ctx).Rules() {
+	if req.Anywhere {
 		rules = outbound.Rules{Allowed: []string{u.Host, u.Hostname()}}
 	}
 	return im.begin(ctx, out, func(ctx context.Context, j *job) error { return im.fetchNow(ctx, j, u, rules) })

@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
+	"github.com/mikelolasagasti/xz"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
@@ -27,6 +27,10 @@ const (
 	maxLayers = 3
 	// copyBytes is how much is written at a time. What is all zeros is left out, as a hole.
 	copyBytes = 1 << 20
+	// maxWindow limits the memory that a compressed file can ask for. `xz -9` needs 64 MiB, and `zstd --long` 128 MiB.
+	maxWindow = 128 << 20
+	// maxUnpacking limits how many files are decompressed or converted concurrently. Others wait.
+	maxUnpacking = 2
 )
 
 // kind is what a file is, by how it begins.
@@ -42,9 +46,11 @@ type kind struct {
 func kinds() []kind {
 	return []kind{
 		{begins: "\x1f\x8b", what: "gzip", unpack: func(f *os.File, _ int64) (io.Reader, error) { return gzip.NewReader(f) }},
-		{begins: "\xfd7zXZ", what: "xz", unpack: func(f *os.File, _ int64) (io.Reader, error) { return xz.NewReader(f) }},
+		{begins: "\xfd7zXZ", what: "xz", unpack: func(f *os.File, _ int64) (io.Reader, error) { return xz.NewReader(f, maxWindow) }},
 		{begins: "BZh", what: "bzip2", unpack: func(f *os.File, _ int64) (io.Reader, error) { return bzip2.NewReader(f), nil }},
-		{begins: "\x28\xb5\x2f\xfd", what: "zstd", unpack: func(f *os.File, _ int64) (io.Reader, error) { return zstd.NewReader(f, zstd.WithDecoderConcurrency(1)) }},
+		{begins: "\x28\xb5\x2f\xfd", what: "zstd", unpack: func(f *os.File, _ int64) (io.Reader, error) {
+			return zstd.NewReader(f, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+		}},
 		{begins: "PK\x03\x04", what: "zip", unpack: unzip},
 		{begins: "KDMV", what: "a VMware disk", format: "vmdk"},
 		{begins: "<<< ", what: "a VirtualBox disk", format: "vdi"},
@@ -75,18 +81,26 @@ func (im *Images) plain(ctx context.Context, path string) (plain string, drop fu
 			return "", drop, err
 		}
 		made = append(made, next.Name())
-		if k.unpack != nil {
-			err = unpack(ctx, k, path, next)
-		} else if im.cfg.Convert == nil {
-			err = sandbox.Unsupportedf("the file is %s: `qemu-img convert -O qcow2 FILE disk.qcow2` makes one that can be used", k.what)
-		} else {
-			err = im.cfg.Convert(ctx, path, k.format, next.Name())
-		}
-		if err := errors.Join(err, next.Close()); err != nil {
+		if err := errors.Join(im.extract(ctx, k, path, next), next.Close()); err != nil {
 			return "", drop, err
 		}
 		path = next.Name()
 	}
+}
+
+// extract decompresses or converts one layer of a file.
+func (im *Images) extract(ctx context.Context, k *kind, path string, to *os.File) error {
+	if err := im.unpacking.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer im.unpacking.Release(1)
+	switch {
+	case k.unpack != nil:
+		return unpack(ctx, k, path, to)
+	case im.cfg.Convert == nil:
+		return sandbox.Unsupportedf("the file is %s: `qemu-img convert -O qcow2 FILE disk.qcow2` makes one that can be used", k.what)
+	}
+	return im.cfg.Convert(ctx, path, k.format, to.Name())
 }
 
 // kindOf returns what a file is; nil for one that is a disk as it is, or nothing at all.
@@ -137,7 +151,10 @@ func unpack(ctx context.Context, k *kind, path string, to *os.File) error {
 	if err == nil {
 		err = writeSparse(contextReader{ctx, from}, to)
 	}
-	if errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, xz.ErrMemlimit) || errors.Is(err, zstd.ErrWindowSizeExceeded) {
+		return sandbox.Invalidf("unpack %s: the file needs more than %d MiB of memory to decompress; decompress it first", k.what, maxWindow>>20)
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, xz.ErrBuf) {
 		return sandbox.Invalidf("unpack %s: the file is cut off", k.what)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, sandbox.ErrInvalid) && !errors.Is(err, sandbox.ErrExhausted) {

@@ -6,6 +6,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/api/exchange"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/diskimage"
+	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 func (s *server) imageRoutes() []exchange.Route {
@@ -27,7 +28,11 @@ func (s *server) createImage(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	exchange.Tried(r, body.Name)
-	im, err := s.Images.Add(r.Context(), diskimage.Request{Name: body.Name, Family: body.Family, Version: body.Version, File: body.File, URL: body.URL, Debian: body.Debian, By: exchange.CallerOf(r).Key()})
+	caller := exchange.CallerOf(r)
+	im, err := s.Images.Add(r.Context(), diskimage.Request{
+		Name: body.Name, Family: body.Family, Version: body.Version, File: body.File, URL: body.URL, Debian: body.Debian,
+		By: caller.Key(), Anywhere: caller.Role.Covers(sandbox.KeyAdmin),
+	})
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
+	"github.com/mikelolasagasti/xz"
 )
 
 // maxModule bounds what a module may unpack to, in bytes.
@@ -147,7 +147,7 @@ func Read(file string) ([]byte, error) {
 	var from io.Reader = f
 	switch filepath.Ext(file) {
 	case ".xz":
-		from, err = xz.NewReader(f)
+		from, err = xz.NewReader(f, xz.DefaultDictMax)
 	case ".gz":
 		from, err = gzip.NewReader(f)
 	case ".zst":
