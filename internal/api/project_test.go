@@ -246,16 +246,16 @@ func TestNamesInProjects(t *testing.T) {
 		who  *caller
 		ref  string
 		want string
-	}{{one, "env", ofOne}, {other, "env", ofOther}, {other, ofOne, ofOne}, {third, "env", ofOne}, {other, "base", string(clustertest.BaseID)}} {
+	}{{one, "env", ofOne}, {other, "env", ofOther}, {other, ofOne, ofOne}, {third, ofOne, ofOne}, {other, "base", string(clustertest.BaseID)}} {
 		if code, id := from(tt.who, tt.ref); code != 201 || id != tt.want {
 			t.Errorf("%s finds %d %s; want %s", tt.ref, code, id, tt.want)
 		}
 	}
-	if w := third.do("GET", "/v1/templates/env", ""); w.Code != 200 || strings.Contains(w.Body.String(), boxes[0]) {
+	if w := third.do("GET", "/v1/templates/"+ofOne, ""); w.Code != 200 || strings.Contains(w.Body.String(), boxes[0]) {
 		t.Errorf("a shared snapshot names the sandbox that it came from: %d %s", w.Code, w.Body)
 	}
 	for _, w := range []struct{ method, target, body string }{
-		{"PATCH", "/v1/templates/env", `{"public":false}`}, {"DELETE", "/v1/templates/env", ""}, {"PUT", "/v1/templates/env/tags", `{"tags":["x"]}`},
+		{"PATCH", "/v1/templates/" + ofOne, `{"public":false}`}, {"DELETE", "/v1/templates/" + ofOne, ""}, {"PUT", "/v1/templates/" + ofOne + "/tags", `{"tags":["x"]}`},
 	} {
 		if got := third.do(w.method, w.target, w.body); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), "shared by the project one") {
 			t.Errorf("%s %s from another project: %d %s", w.method, w.target, got.Code, got.Body)

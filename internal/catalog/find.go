@@ -40,7 +40,7 @@ func (ts *templates) findShared(ctx context.Context, key string) (sandbox.Templa
 	if err != nil {
 		return sandbox.Template{}, err
 	}
-	all = slices.DeleteFunc(all, func(t sandbox.Template) bool { return !isShared(&t) || !slices.Contains(t.Names, key) })
+	all = slices.DeleteFunc(all, func(t sandbox.Template) bool { return !isShared(&t) || t.PublicByID || !slices.Contains(t.Names, key) })
 	if len(all) == 0 {
 		return sandbox.Template{}, noTemplate(key)
 	}
@@ -78,6 +78,9 @@ func byAge(a, b sandbox.Template) int {
 // their open ports are reached.
 func asShared(t sandbox.Template) sandbox.Template {
 	t.SourceSandbox = ""
+	if t.PublicByID {
+		t.Names = []string{}
+	}
 	t.Builds = slices.DeleteFunc(slices.Clone(t.Builds), func(b sandbox.Build) bool { return b.State != sandbox.BuildReady })
 	if t.Kind == sandbox.TemplateSnapshot {
 		for i := range t.Builds {

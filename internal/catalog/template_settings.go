@@ -35,8 +35,13 @@ const (
 	maxPlacement  = 10_000
 )
 
-// ChangeTemplate changes a template, all of it or nothing. Errors: ErrNotFound, ErrInvalid.
+// ChangeTemplate is ChangeTemplateAs for the cluster itself.
 func (c *Catalog) ChangeTemplate(ctx context.Context, ref string, change TemplateChange) (sandbox.Template, error) {
+	return c.ChangeTemplateAs(ctx, ref, change, sandbox.KeyRoot)
+}
+
+// ChangeTemplateAs changes a template atomically, for a caller with the given role in the cluster. Errors: ErrNotFound, ErrInvalid.
+func (c *Catalog) ChangeTemplateAs(ctx context.Context, ref string, change TemplateChange, by sandbox.KeyRole) (sandbox.Template, error) {
 	if change == (TemplateChange{}) {
 		return sandbox.Template{}, sandbox.Invalidf("nothing is to be changed: want one of public, placement, node_selector, node_affinity, tolerations, idle_timeout and engine")
 	}
@@ -44,19 +49,14 @@ func (c *Catalog) ChangeTemplate(ctx context.Context, ref string, change Templat
 	if err != nil {
 		return sandbox.Template{}, err
 	}
-	t, err = c.changeTemplate(ctx, t.ID, func(t *sandbox.Template) error { return change.apply(t, time.Now().UTC()) })
+	t, err = c.changeTemplate(ctx, t.ID, func(t *sandbox.Template) error { return change.apply(t, by, time.Now().UTC()) })
 	if err != nil {
 		return sandbox.Template{}, fmt.Errorf("change template %q: %w", ref, err)
 	}
 	return t, nil
 }
 
-// SetPublic records whether a template is public. Errors: ErrInvalid, ErrNotFound.
-func (c *Catalog) SetPublic(ctx context.Context, ref string, public bool) (sandbox.Template, error) {
-	return c.ChangeTemplate(ctx, ref, TemplateChange{Public: &public})
-}
-
-func (h *TemplateChange) apply(t *sandbox.Template, now time.Time) error {
+func (h *TemplateChange) apply(t *sandbox.Template, by sandbox.KeyRole, now time.Time) error {
 	next := *t
 	if h.Placement != nil {
 		n, err := ParsePlacement(*h.Placement)
@@ -72,7 +72,9 @@ func (h *TemplateChange) apply(t *sandbox.Template, now time.Time) error {
 		}
 		next.Engine = engine
 	}
-	take(&next.Public, h.Public)
+	if admin := by.Covers(sandbox.KeyAdmin); h.Public != nil && (*h.Public != t.Public || admin) {
+		next.Public, next.PublicByID = *h.Public, *h.Public && t.Project != "" && !admin
+	}
 	take(&next.NodeSelector, h.NodeSelector)
 	take(&next.NodeAffinity, h.NodeAffinity)
 	take(&next.Tolerations, h.Tolerations)

@@ -66,6 +66,9 @@ type Template struct {
 	// Names are the aliases that find the template, the first being its main one; a snapshot may have none.
 	Names  []string `json:"names"`
 	Public bool     `json:"public"`
+	// PublicByID means that other projects find the public template only by its ID. A tenant's publication has it set, so that
+	// the tenant cannot decide what a name starts in other projects.
+	PublicByID bool `json:"public_by_id,omitempty"`
 	// Tags says which build each tag means.
 	Tags Tags `json:"tags"`
 	// Builds are those that a tag means, those under way and the newest others; the newest first.

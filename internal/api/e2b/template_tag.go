@@ -97,7 +97,7 @@ func (s *server) updateTemplate(w http.ResponseWriter, r *http.Request) error {
 	}
 	t, err := s.Catalog.GetTemplate(r.Context(), r.PathValue("id"))
 	if err == nil && body.Public != nil {
-		t, err = s.Catalog.SetPublic(r.Context(), r.PathValue("id"), *body.Public)
+		t, err = s.Catalog.ChangeTemplateAs(r.Context(), r.PathValue("id"), catalog.TemplateChange{Public: body.Public}, exchange.CallerOf(r).Role)
 	}
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ func (s *server) updateTemplate(w http.ResponseWriter, r *http.Request) error {
 	if err := s.Catalog.MayChange(r.Context(), r.PathValue("id"), exchange.CallerOf(r).Role); err != nil {
 		return err
 	}
-	t, err := s.Catalog.ChangeTemplate(r.Context(), r.PathValue("id"), catalog.TemplateChange(body))
+	t, err := s.Catalog.ChangeTemplateAs(r.Context(), r.PathValue("id"), catalog.TemplateChange(body), exchange.CallerOf(r).Role)
 	if err != nil {
 		return err
 	}
