@@ -38,10 +38,21 @@ func (c *Conn) Guest(ctx context.Context, id, user string) (*Guest, error) {
 	if err != nil {
 		return nil, c.Check(err)
 	}
-	if s.State != "running" && (s.State != "paused" || !s.AutoResume) {
+	if !servesRequests(&s) {
 		return nil, sandbox.Conflictf("sandbox %s is %s%s: only a running one can be used", id, s.State, because(s.Reason))
 	}
 	return c.Open(ctx, s, user)
+}
+
+// servesRequests reports whether a sandbox is running, or will be while the proxy holds a request.
+func servesRequests(s *client.Sandbox) bool {
+	switch s.State {
+	case "running", "resuming", "migrating":
+		return true
+	case "pausing", "paused":
+		return s.AutoResume
+	}
+	return false
 }
 
 // Open is Guest for a sandbox that runs and whose token is known. The first call may ask the daemon where its proxy is.
