@@ -52,6 +52,7 @@ func check(err error) {
 // TestKill kills a process at random moments of its work and wants nothing left behind.
 func TestKill(t *testing.T) {
 	l := newLab(t)
+	rng := rand.New(rand.NewPCG(1, 1))
 	for range 5 {
 		cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
 		cmd.Env = append(os.Environ(), stormSwitch+"=1")
@@ -62,7 +63,7 @@ func TestKill(t *testing.T) {
 		if line, err := lines.ReadString('\n'); line != "ready\n" {
 			t.Fatalf("child says %q, %v", line, err)
 		}
-		<-time.After(time.Duration(rand.IntN(100)) * time.Millisecond)
+		<-time.After(time.Duration(rng.IntN(100)) * time.Millisecond)
 		must(t, cmd.Process.Kill())
 		if line, _ := lines.ReadString('\n'); line != "" {
 			t.Errorf("child says %q", line)

@@ -26,11 +26,11 @@ func setting[T any](t *testing.T, name string, usual T, parse func(string) (T, e
 
 // TestChaos breaks a cluster for CHAOS_TIME. CHAOS_SEED repeats the plan of a run; CHAOS_LOG names a file for the time line.
 func TestChaos(t *testing.T) {
-	seed := setting(t, "CHAOS_SEED", uint64(time.Now().UnixNano()), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
+	seed := harness.Seed(t, "CHAOS_SEED")
 	setup := Setup{
 		Total: setting(t, "CHAOS_TIME", time.Minute, time.ParseDuration), Nodes: 3, Slots: 12, Clock: canSkew,
 	}
-	t.Logf("CHAOS_SEED=%d CHAOS_TIME=%s", seed, setup.Total)
+	t.Logf("CHAOS_TIME=%s", setup.Total)
 	const poolMax = 2
 	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, Disk: "2G", Flags: []string{
 		"--node-heartbeat", "500ms", "--node-down-after", "3s", "--pool-min", "1", "--pool-max", strconv.Itoa(poolMax),

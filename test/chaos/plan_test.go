@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -12,10 +13,10 @@ import (
 func TestPlanIsRepeated(t *testing.T) {
 	s := Setup{Total: 10 * time.Minute, Nodes: 3, Slots: 8, Clock: true}
 	one := Make(7, s)
-	if diff := cmp.Diff(one, Make(7, s)); diff != "" {
-		t.Errorf("the same seed gives another plan:\n%s", diff)
+	if again := Make(7, s); !reflect.DeepEqual(one, again) { // cmp takes seconds for a plan of this size
+		t.Errorf("the same seed gives another plan:\n%s", cmp.Diff(one, again))
 	}
-	if cmp.Equal(one, Make(8, s)) {
+	if reflect.DeepEqual(one, Make(8, s)) {
 		t.Error("another seed gives the same plan")
 	}
 	if len(one) != 30 {
@@ -75,7 +76,7 @@ func TestPlanWithoutClocks(t *testing.T) {
 	}
 }
 
-// The run that test/script/test-all makes has every fault at every kind of machine.
+// The run that `make test` makes has every fault at every kind of machine.
 func TestPlanOfCI(t *testing.T) {
 	const seed = 5
 	role := func(name string) string { return strings.TrimRight(name, "0123456789") }

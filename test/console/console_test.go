@@ -6,7 +6,6 @@ import (
 	"context"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -40,8 +39,8 @@ func TestConsole(t *testing.T) {
 	if _, err := os.Stat(program); err != nil {
 		t.Fatalf("%v: `make test` installs it", err)
 	}
-	install(t, here)
-	install(t, provider())
+	harness.InstallPackages(t, here)
+	harness.InstallPackages(t, provider())
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Flags: []string{
 		"--pool-min", "1", "--pool-max", "2", "--node-down-after", "8s",
 		"--oidc-issuer", "http://127.0.0.1:" + providerPort, "--oidc-client-id", "cloister", "--oidc-roles", "staff=member@course",
@@ -68,6 +67,11 @@ func TestConsole(t *testing.T) {
 		args = append(args, "--grep", only)
 	}
 	out, code := at.Run(ctx, "env", args...)
+	for line := range strings.Lines(out) {
+		if strings.Contains(line, "(retry #") {
+			harness.Retried(t, strings.TrimSpace(line))
+		}
+	}
 	if code != 0 {
 		t.Fatalf("exit code %d\n%s", code, out)
 	}
@@ -174,19 +178,5 @@ func hold(t *testing.T, c *harness.Cluster, file string, env []string) {
 		if _, err := os.Stat(file); err != nil {
 			return
 		}
-	}
-}
-
-// install puts the pinned packages in place, once.
-func install(tb testing.TB, dir string) {
-	tb.Helper()
-	info, err := os.Stat(filepath.Join(dir, "node_modules", ".package-lock.json"))
-	if lock, lockErr := os.Stat(filepath.Join(dir, "package-lock.json")); err == nil && lockErr == nil && !info.ModTime().Before(lock.ModTime()) {
-		return
-	}
-	cmd := exec.CommandContext(tb.Context(), "npm", "ci", "--no-fund", "--no-audit")
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PLAYWRIGHT_SKIP_BROWSER_DOWNLOAD=1")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		tb.Fatalf("npm ci: %v\n%s", err, out)
 	}
 }

@@ -18,7 +18,7 @@ import (
 func BenchmarkFirstPage(b *testing.B) {
 	const nodes, boxes = 100, 10_000
 	here := filepath.Join(harness.Root(), "test", "console")
-	install(b, here)
+	harness.InstallPackages(b, here)
 	c := clustertest.NewCluster(b, nil)
 	for i := range nodes - 1 {
 		c.Join(b, clustertest.NewNode(sandbox.NodeID(fmt.Sprintf("node%02d", i))))

@@ -6,7 +6,7 @@ export default defineConfig({
   timeout: 180_000, // for machines that do other work too: what passes takes seconds
   expect: { timeout: 45_000 },
   workers: 2,
-  retries: 1, // for a machine that stands still for a while
+  retries: 1, // the summary of `make test` lists each retry
   reporter: 'list',
   use: {
     baseURL: process.env.CONSOLE_URL,

@@ -15,9 +15,9 @@ import (
 // TestDomainAlone runs the SDK in the environment that `cloister env` makes: no DNS is set up, and no URL is given.
 func TestDomainAlone(t *testing.T) {
 	t.Parallel()
-	d := harness.Start(t, "--base-sources", "dir:"+harness.TinyTree(t), "--pool-max", "0")
+	d := harness.Start(t, harness.Debian, "--pool-max", "0")
 	here := filepath.Join(harness.Root(), "test", "e2e")
-	install(t, here)
+	harness.InstallPackages(t, here)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	out, code := d.CLI(ctx, "env", "--json")

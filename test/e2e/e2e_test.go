@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,9 +23,9 @@ var olderFiles = []string{"commands", "files", "pause", "sandbox"}
 // TestSDK runs every file of sdk/ against one daemon with node's own test runner and the newest client, and some with an older one.
 func TestSDK(t *testing.T) {
 	t.Parallel()
-	d := harness.Start(t, "--pool-min", "1", "--pool-max", "8", "--outbound-hosts", "127.0.0.1,localhost") // filling pools for templates that live for seconds would take most of the time
+	d := harness.Start(t, harness.Debian, "--pool-min", "1", "--pool-max", "8", "--outbound-hosts", "127.0.0.1,localhost") // filling pools for templates that live for seconds would take most of the time
 	here := filepath.Join(harness.Root(), "test", "e2e")
-	install(t, here)
+	harness.InstallPackages(t, here)
 	key, err := d.Client().CreateKeyAs(t.Context(), client.CreateKey{Name: "sdk", Role: "sandboxes"}) // more is not needed
 	if err != nil {
 		t.Fatal(err)
@@ -65,24 +64,4 @@ func runNode(t *testing.T, dir string, env []string, args ...string) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	t.Logf("%s", out)
-}
-
-// installing keeps tests that run at the same time from installing into one place at once.
-var installing sync.Mutex
-
-// install puts the pinned packages in place, once.
-func install(t *testing.T, dir string) {
-	t.Helper()
-	installing.Lock()
-	defer installing.Unlock()
-	if info, err := os.Stat(filepath.Join(dir, "node_modules", ".package-lock.json")); err == nil {
-		if lock, err := os.Stat(filepath.Join(dir, "package-lock.json")); err == nil && !info.ModTime().Before(lock.ModTime()) {
-			return
-		}
-	}
-	cmd := exec.CommandContext(t.Context(), "npm", "ci", "--no-fund", "--no-audit")
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("npm ci: %v\n%s", err, out)
-	}
 }

@@ -14,8 +14,8 @@ func TestSDKKernel(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("such sandboxes need an x86-64 machine")
 	}
-	d := harness.Start(t, "--pool-max", "0", "--pool-min", "0", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
+	d := harness.Start(t, harness.Debian, "--pool-max", "0", "--pool-min", "0", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
 	here := filepath.Join(harness.Root(), "test", "e2e")
-	install(t, here)
+	harness.InstallPackages(t, here)
 	runNode(t, here, d.Env(), filepath.Join("kernel", "kernel.test.mjs"))
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 // Package returns a directory with the files of a Debian package for an architecture, in the user's cache. For one that has no
@@ -18,6 +20,7 @@ func Package(tb testing.TB, arch, name string) string {
 		tb.Fatal(err)
 	}
 	dir := filepath.Join(cache, "cloister", "packages", arch, name)
+	defer harness.Lock(tb, "package/"+arch+"/"+name)()
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		download(tb, dir, arch, name)
 	}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 // System makes a directory with the files of Debian packages and all that they need. Nothing of them has run: what a package sets up when it is installed
@@ -17,6 +19,7 @@ func System(tb testing.TB, root string, packages ...string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
+	defer harness.Lock(tb, "system-packages")()
 	archives, work := filepath.Join(cache, "cloister", "debs", "system"), tb.TempDir()
 	MakeDir(tb, filepath.Join(archives, "partial"))
 	none := filepath.Join(work, "status") // without it, apt leaves out what this machine has installed
@@ -58,6 +61,7 @@ func LinkedSystem(tb testing.TB, packages ...string) string {
 	}
 	tb.Cleanup(func() { _ = os.RemoveAll(work) }) // it is nobody's
 	root, unpacked := filepath.Join(work, "root"), filepath.Join(systems, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, packages))))
+	defer harness.Lock(tb, "system/"+filepath.Base(unpacked))()
 	if _, err := os.Stat(unpacked); err != nil {
 		System(tb, root, packages...)
 		Output(tb, work, "mv", "-T", root, unpacked)

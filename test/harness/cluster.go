@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
 	"slices"
 	"testing"
 	"time"
@@ -86,16 +84,6 @@ func NewCluster(tb testing.TB, s Shape) *Cluster {
 	return c
 }
 
-// build compiles a command without cgo.
-func build(tb testing.TB, dir, to string) {
-	tb.Helper()
-	cmd := exec.CommandContext(tb.Context(), "go", "build", "-trimpath", "-o", to, "./"+dir) //nolint:gosec // the test's own command
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		tb.Fatalf("build %s: %v\n%s", dir, err, out)
-	}
-}
-
 // Client returns a client of the server.
 func (c *Cluster) Client() *client.Client { return c.Server.Client() }
 
@@ -144,11 +132,9 @@ func (c *Cluster) Wait(what string, ok func(ctx context.Context) bool) {
 	c.tb.Helper()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), clusterTimeout)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !ok(ctx) {
+	for interval := 20 * time.Millisecond; !ok(ctx); interval = min(interval+5*time.Millisecond, 100*time.Millisecond) {
 		select {
-		case <-tick.C:
+		case <-time.After(interval):
 		case <-ctx.Done():
 			c.tb.Fatalf("%s: not within %s", what, clusterTimeout)
 		}

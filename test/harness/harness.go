@@ -7,14 +7,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,10 +77,11 @@ type Daemon struct {
 	clients map[[2]string]*client.Client // by address and key
 }
 
-// ranges counts the address ranges that this test process has handed out.
-var ranges atomic.Int32 //nolint:gochecknoglobals // unique within the process
+// Debian is the flag for a daemon whose default template is the real base: it has Python and git, and takes seconds to pack.
+const Debian = "--base-sources=debian:bookworm"
 
-// New prepares a daemon without starting it. The extra flags come after the harness's own and win over them.
+// New prepares a daemon without starting it. The given flags override the harness's own. The default template is a TinyTree
+// unless the flags set --base-sources.
 func New(tb testing.TB, flags ...string) *Daemon {
 	tb.Helper()
 	NeedRoot(tb)
@@ -90,40 +89,27 @@ func New(tb testing.TB, flags ...string) *Daemon {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	api, proxy := freeAddr(tb), freeAddr(tb)
+	api, proxy := FreeAddr(tb), FreeAddr(tb)
 	d := &Daemon{Dir: dir, APIURL: "http://" + api, ProxyURL: "http://" + proxy, tb: tb, binary: Binary(tb), log: filepath.Join(dir, "test.log"), clients: map[[2]string]*client.Client{}}
-	d.Flags = append([]string{
+	d.Flags = slices.Concat([]string{
 		"--data-dir", filepath.Join(dir, "data"), "--api-addr", api, "--proxy-addr", proxy,
 		"--network-range", freeRange(tb),
-		"--cache-dir", cacheDir(tb), "--base-sources", "debian:bookworm", "--log-level", "debug",
-	}, flags...)
+		"--cache-dir", cacheDir(tb), "--log-level", "debug",
+	}, smallPool(tb), flags)
+	if !slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--base-sources") }) {
+		d.Flags = append(d.Flags, "--base-sources", "dir:"+TinyTree(tb))
+	}
 	tb.Cleanup(d.purge)
 	return d
 }
 
-const allRanges = 64 * 16
-
-// rangeAt returns the nth range that a test process tries.
-func rangeAt(n int32) string {
-	at := int(n) + os.Getpid()*7
-	return fmt.Sprintf("10.%d.%d.0/20", 128+at%64, at/64%16*16)
-}
-
-// freeRange returns an address range that no node of this machine has. A test run that was killed leaves the rules of its nodes, and a daemon
-// refuses to start in a range that others hold.
-func freeRange(tb testing.TB) string {
+// smallPool returns flags for a warm pool that is cheap to fill. Benchmarks keep the product's defaults.
+func smallPool(tb testing.TB) []string {
 	tb.Helper()
-	rules, err := exec.CommandContext(tb.Context(), "nft", "list", "ruleset").Output()
-	if err != nil {
-		tb.Fatalf("list the machine's rules: %v", err)
+	if _, benchmark := tb.(*testing.B); benchmark {
+		return nil
 	}
-	for range allRanges {
-		if free := rangeAt(ranges.Add(1)); !bytes.Contains(rules, []byte(free)) {
-			return free
-		}
-	}
-	tb.Fatal("every address range of the tests is taken: `nft list tables` shows by which nodes")
-	return ""
+	return []string{"--pool-min", "1", "--pool-max", "2"}
 }
 
 // cacheDir outlives the tests: what it holds is fetched from the distribution once.
@@ -258,15 +244,4 @@ func (d *Daemon) purge() {
 	if err := os.RemoveAll(d.Dir); err != nil {
 		d.tb.Error(err)
 	}
-}
-
-// freeAddr returns a loopback address that nothing listens on now.
-func freeAddr(tb testing.TB) string {
-	tb.Helper()
-	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
 }

@@ -14,7 +14,7 @@ func TestFreeRange(t *testing.T) {
 		cmd.Stdin = strings.NewReader(text)
 		return cmd.Run()
 	}
-	taken := rangeAt(ranges.Load() + 1)
+	taken := rangeAt(0)
 	if err := nft("table inet harness_taken { set guests { type ipv4_addr; flags interval; elements = { " + taken + " }; }; }"); err != nil {
 		t.Fatal(err)
 	}
@@ -25,5 +25,16 @@ func TestFreeRange(t *testing.T) {
 	})
 	if got := freeRange(t); got == taken {
 		t.Errorf("got %s, which is taken", got)
+	}
+}
+
+// TestReservationsAreExclusive checks that a port or a range is not handed out twice, although no daemon uses it yet.
+func TestReservationsAreExclusive(t *testing.T) {
+	NeedRoot(t)
+	if a, b := FreeAddr(t), FreeAddr(t); a == b {
+		t.Errorf("got address %s twice", a)
+	}
+	if a, b := freeRange(t), freeRange(t); a == b {
+		t.Errorf("got range %s twice", a)
 	}
 }

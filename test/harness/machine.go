@@ -58,11 +58,11 @@ func (m *Machine) DataDir() string { return filepath.Join(m.Dir, "data") }
 // settings are those that every start gets. Sandboxes of every machine have a range of their own, so that a packet that
 // strays is seen.
 func (m *Machine) settings() []string {
-	return []string{
+	return append([]string{
 		"--data-dir", m.DataDir(), "--cache-dir", cacheDir(m.lab.tb), "--node-name", m.Name,
 		"--network-range", fmt.Sprintf("10.%d.0.0/20", 140+int(m.Addr.As4()[3])), "--log-level", "debug",
 		"--proxy-drain-delay", "0s",
-	}
+	}, smallPool(m.lab.tb)...)
 }
 
 // Start runs a command that is a daemon, such as up or node, and waits until it is ready. Later flags win over earlier ones.
@@ -194,7 +194,7 @@ func end(tb testing.TB, dir string) {
 	tb.Helper()
 	deadline := time.NewTimer(20 * time.Second)
 	defer deadline.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
+	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		left := processesOf(dir)

@@ -16,6 +16,7 @@ const released = "4987de9"
 // been done on this machine.
 func Released(tb testing.TB) string {
 	tb.Helper()
+	defer Lock(tb, "released")()
 	program := filepath.Join(cacheDir(tb), "released", released, "cloister")
 	if _, err := os.Stat(program); err == nil {
 		return program

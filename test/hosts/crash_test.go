@@ -49,16 +49,8 @@ func longer(t *testing.T, name string, usual time.Duration) time.Duration {
 // TestKilledInBetween kills the daemon at random moments while sandboxes are written to, paused, resumed and snapshotted and
 // templates are built. Afterwards each is in the old or in the new state, whole, and nothing else is left.
 func TestKilledInBetween(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	if text := os.Getenv("CRASH_SEED"); text != "" { //nolint:forbidigo // to see a failure again
-		n, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seed = n
-	}
-	t.Logf("seed %d", seed)
-	d := tiny(t, "--pool-min", "1", "--pool-max", "2")
+	seed := harness.Seed(t, "CRASH_SEED")
+	d := harness.New(t, "--pool-min", "1", "--pool-max", "2")
 	d.Up()
 	node := nodeOf(t, d)
 	var subjects []*subject

@@ -6,11 +6,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/client"
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 // TestCrowdWakes resumes many sandboxes at the same moment, all of which may start at once. It runs alone: they take all processors for half a minute.
 func TestCrowdWakes(t *testing.T) {
-	d := tiny(t, "--pool-min", "0", "--pool-max", "0", "--sandbox-memory", "64MiB", "--sandbox-disk", "256MiB", "--starts-at-once", "64")
+	d := harness.New(t, "--pool-min", "0", "--pool-max", "0", "--sandbox-memory", "64MiB", "--sandbox-disk", "256MiB", "--starts-at-once", "64")
 	d.Up()
 	c := d.Client()
 	each := func(do func(i int) error) {

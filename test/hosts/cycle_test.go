@@ -40,7 +40,7 @@ func TestPauseWriteResume(t *testing.T) {
 			if storage == "image" {
 				flags = append(flags, "--storage-size", "4GiB")
 			}
-			d := tiny(t, flags...)
+			d := harness.New(t, flags...)
 			d.Up()
 			goRound(t, d, cycles)
 		})

@@ -3,7 +3,6 @@ package hosts_test
 import (
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -68,9 +67,7 @@ docker run --rm --network net small bash -c "$(ask web/80)" 2>&1
 func TestDocker(t *testing.T) {
 	t.Parallel()
 	harness.NeedRoot(t)
-	d := harness.New(t, "--pool-min", "0", "--pool-max", "0", "--sandbox-memory", "1GiB")
-	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + dockerTree(t)
-	d.Up()
+	d := harness.Start(t, "--pool-min", "0", "--pool-max", "0", "--sandbox-memory", "1GiB", "--base-sources", "dir:"+dockerTree(t))
 	s := create(t, d)
 	root := func(script string) string {
 		t.Helper()

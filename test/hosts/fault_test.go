@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,15 +18,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
-
-// tiny prepares a daemon whose template is a tiny tree alone.
-func tiny(t *testing.T, flags ...string) *harness.Daemon {
-	t.Helper()
-	d := harness.New(t, flags...)
-	at := slices.Index(d.Flags, "--base-sources")
-	d.Flags[at+1] = "dir:" + harness.TinyTree(t)
-	return d
-}
 
 // onDisk gives a daemon's data directory a disk of its own, with nothing of it reserved for root.
 func onDisk(t *testing.T, d *harness.Daemon, size string) {
@@ -108,7 +98,7 @@ func eventually(t *testing.T, limit time.Duration, check func() error) {
 // TestFullDisk has guests and the machine itself write until nothing goes any more. The daemon says so, starts again, ends
 // sandboxes, and goes on by itself once there is room; nothing that it had acknowledged is lost.
 func TestFullDisk(t *testing.T) {
-	d := tiny(t, "--reserved-disk", "16MiB", "--sandbox-disk", "384MiB", "--pool-min", "0", "--pool-max", "0")
+	d := harness.New(t, "--reserved-disk", "16MiB", "--sandbox-disk", "384MiB", "--pool-min", "0", "--pool-max", "0")
 	onDisk(t, d, "800M")
 	d.Up()
 	kept, big := create(t, d), create(t, d)
@@ -158,7 +148,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestBeyondCapacity asks for far more sandboxes than may be: each answer comes soon. Then clients leave in the middle.
 func TestBeyondCapacity(t *testing.T) {
-	d := tiny(t, "--max-sandboxes", "6", "--pool-min", "1", "--pool-max", "2")
+	d := harness.New(t, "--max-sandboxes", "6", "--pool-min", "1", "--pool-max", "2")
 	d.Up()
 	c := d.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -203,7 +193,7 @@ func TestBeyondCapacity(t *testing.T) {
 
 // TestLostSandboxExplained kills a sandbox's process under an open stream.
 func TestLostSandboxExplained(t *testing.T) {
-	d := tiny(t, "--pool-min", "0", "--pool-max", "0")
+	d := harness.New(t, "--pool-min", "0", "--pool-max", "0")
 	d.Up()
 	s, other := create(t, d), create(t, d)
 	cmd := exec.CommandContext(t.Context(), harness.Binary(t), "--data-dir", d.DataDir(), "sandbox", "exec", s.ID, "echo begun; sleep 600")
@@ -240,7 +230,7 @@ func TestLostSandboxExplained(t *testing.T) {
 
 // TestLostFiles takes files of the data directory away, or damages them, while the daemon is dead.
 func TestLostFiles(t *testing.T) {
-	d := tiny(t, "--pool-min", "1", "--pool-max", "2")
+	d := harness.New(t, "--pool-min", "1", "--pool-max", "2")
 	d.Up()
 	create(t, d)
 	node := nodeOf(t, d)
@@ -288,7 +278,7 @@ func TestLostFiles(t *testing.T) {
 
 // TestKilledWhileBuilding kills the first start at several moments. The next one goes on.
 func TestKilledWhileBuilding(t *testing.T) {
-	d := tiny(t, "--pool-min", "0", "--pool-max", "0")
+	d := harness.New(t, "--pool-min", "0", "--pool-max", "0")
 	for i := range 6 {
 		cmd := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"up"}, d.Flags...)...)
 		if err := cmd.Start(); err != nil {

@@ -15,7 +15,7 @@ import (
 
 // TestNoForeignPacketSockets starts sandboxes side by side; no sentry may hold the packet socket of another one's network.
 func TestNoForeignPacketSockets(t *testing.T) {
-	d := harness.Start(t, "--pool-max", "0", "--pool-min", "0")
+	d := harness.Start(t, harness.Debian, "--pool-max", "0", "--pool-min", "0")
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {

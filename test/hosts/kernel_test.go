@@ -19,7 +19,7 @@ func TestSandboxInMachine(t *testing.T) {
 			t.Errorf("the QEMU of sandbox %s runs after a purge", id)
 		}
 	})
-	d := harness.Start(t, "--pool-max", "0", "--pool-min", "0", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
+	d := harness.Start(t, harness.Debian, "--pool-max", "0", "--pool-min", "0", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
 	run := func(want string, args ...string) string {
 		t.Helper()
 		out, code := d.CLI(t.Context(), args...)

@@ -39,7 +39,7 @@ func run(t *testing.T, d *harness.Daemon, id, command string) string {
 
 // TestRestartKeepsSandboxes ends the daemon softly and hard; what ran goes on running, and what died meanwhile is told.
 func TestRestartKeepsSandboxes(t *testing.T) {
-	d := harness.Start(t)
+	d := harness.Start(t, harness.Debian)
 	kept, dies := create(t, d), create(t, d)
 	run(t, d, kept.ID, "head -c 300000000 /dev/urandom > blob; sha256sum blob > sum; nohup sleep 3600 >/dev/null 2>&1 & echo $! > pid")
 
@@ -84,7 +84,7 @@ func TestSecondUpRefuses(t *testing.T) {
 
 // TestPurgeLeavesNothing looks at the machine afterwards: what was the daemon's is gone, and nothing else.
 func TestPurgeLeavesNothing(t *testing.T) {
-	d := harness.Start(t)
+	d := harness.Start(t, "--pool-min", "4", "--pool-max", "32") // the product's defaults
 	for range 3 {
 		create(t, d)
 	}
@@ -139,7 +139,7 @@ func TestDetach(t *testing.T) {
 
 // TestInterruptedTwice signals a command line twice at once, as timeout(1) does: what it runs in a sandbox ends all the same.
 func TestInterruptedTwice(t *testing.T) {
-	d := tiny(t, "--pool-min", "0", "--pool-max", "0")
+	d := harness.New(t, "--pool-min", "0", "--pool-max", "0")
 	d.Up()
 	s := create(t, d)
 	const left = `for p in /proc/[0-9]*; do c=$(cat $p/cmdline 2>/dev/null | head -c 5); [ "$c" = sleep ] && echo left; done; true`

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -21,9 +20,7 @@ func TestTypedLetters(t *testing.T) {
 	if err := os.CopyFS(filepath.Join(tree, locale), os.DirFS(locale)); err != nil {
 		t.Fatal(err)
 	}
-	d := harness.New(t, "--pool-min", "1")
-	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + tree
-	d.Up()
+	d := harness.Start(t, "--pool-min", "1", "--base-sources", "dir:"+tree)
 	s := create(t, d)
 	if got := run(t, d, s.ID, `x=Grüße; echo "$LANG ${#x}"`); got != "C.UTF-8 5" {
 		t.Errorf("a command: %q", got)

@@ -39,7 +39,7 @@ func ofImage(t *testing.T, d *harness.Daemon) []string {
 // TestStorageImage runs sandboxes on an image: they go on over restarts, a start after a restart of the machine mounts it again,
 // and nothing of it is left by a purge.
 func TestStorageImage(t *testing.T) {
-	d := tiny(t, "--storage", "image", "--storage-size", "2GiB", "--reserved-disk", "16MiB", "--sandbox-disk", "256MiB", "--pool-max", "2", "--pool-min", "1")
+	d := harness.New(t, "--storage", "image", "--storage-size", "2GiB", "--reserved-disk", "16MiB", "--sandbox-disk", "256MiB", "--pool-max", "2", "--pool-min", "1")
 	mounted := func(t *testing.T) {
 		t.Helper()
 		if got := ofImage(t, d); len(got) != 2 {
@@ -109,7 +109,7 @@ func TestStorageImage(t *testing.T) {
 
 // TestStorageImageRefused keeps what a plain data directory holds.
 func TestStorageImageRefused(t *testing.T) {
-	d := tiny(t, "--pool-max", "0", "--pool-min", "0")
+	d := harness.New(t, "--pool-max", "0", "--pool-min", "0")
 	d.Up()
 	kept := create(t, d)
 	d.Signal(syscall.SIGTERM)
@@ -126,7 +126,7 @@ func TestStorageImageRefused(t *testing.T) {
 
 // TestStorageImageKilled kills the first start while the image is made and mounted. The next one goes on.
 func TestStorageImageKilled(t *testing.T) {
-	d := tiny(t, "--storage", "image", "--storage-size", "1GiB", "--reserved-disk", "16MiB", "--sandbox-disk", "64MiB", "--pool-max", "0", "--pool-min", "0")
+	d := harness.New(t, "--storage", "image", "--storage-size", "1GiB", "--reserved-disk", "16MiB", "--sandbox-disk", "64MiB", "--pool-max", "0", "--pool-min", "0")
 	for i := range 8 {
 		cmd := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"up"}, d.Flags...)...)
 		if err := cmd.Start(); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"syscall"
 	"testing"
@@ -28,16 +27,7 @@ type storm struct {
 // TestStorm kills the daemon at random moments under a load of creates, commands and kills. Afterwards every acknowledged
 // sandbox runs, and nothing else is left on the machine.
 func TestStorm(t *testing.T) {
-	length := 40 * time.Second
-	if text := os.Getenv("STORM"); text != "" { //nolint:forbidigo // how long to go on is the caller's wish
-		d, err := time.ParseDuration(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		length = d
-	}
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	length, seed := longer(t, "STORM", 40*time.Second), harness.Seed(t, "STORM_SEED")
 	rng := rand.New(rand.NewPCG(seed, 1))
 
 	d := harness.New(t, "--pool-min", "2", "--pool-max", "8")

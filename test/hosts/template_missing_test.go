@@ -1,7 +1,6 @@
 package hosts_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -10,10 +9,7 @@ import (
 
 // TestServerWorksWithoutItsDefaultTemplate starts a server whose default template cannot be made: all else works.
 func TestServerWorksWithoutItsDefaultTemplate(t *testing.T) {
-	d := harness.New(t)
-	at := slices.Index(d.Flags, "--base-sources")
-	d.Flags[at+1] = "dir:" + d.Dir + "/missing"
-	d.Up()
+	d := harness.Start(t, "--base-sources", "dir:"+t.TempDir()+"/missing")
 	if out, code := d.CLI(t.Context(), "sandbox", "create"); code == 0 {
 		t.Errorf("a sandbox of a template that is missing: %s", out)
 	}

@@ -12,7 +12,7 @@ import (
 // TestReleasedDataOpens fills a data directory with the oldest released version and goes on with this one: sandboxes that run, those
 // that are paused, snapshots, templates, keys and events are all there.
 func TestReleasedDataOpens(t *testing.T) {
-	d := tiny(t, "--pool-min", "0", "--pool-max", "0", "--reserved-disk", "16MiB", "--sandbox-disk", "256MiB")
+	d := harness.New(t, harness.Debian, "--pool-min", "0", "--pool-max", "0", "--reserved-disk", "16MiB", "--sandbox-disk", "256MiB")
 	d.Use(harness.Released(t))
 	d.Up()
 	c := d.Client()

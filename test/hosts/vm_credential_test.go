@@ -16,19 +16,10 @@ import (
 )
 
 // freePort returns an address that nobody listens on now.
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
 
 // TestVMCredential lets somebody into one virtual machine by plain ssh and sftp, and nowhere else, until the credential is revoked.
 func TestVMCredential(t *testing.T) {
-	d := harness.Start(t, "--vm-ssh-addr", freePort(t))
+	d := harness.Start(t, "--vm-ssh-addr", harness.FreeAddr(t))
 	c, home := d.Client(), t.TempDir()
 	for _, args := range [][]string{
 		{"image", "add", "linux", emulator.CloudDisk(t)},

@@ -102,7 +102,7 @@ func TestWorkshop(t *testing.T) {
 
 // BenchmarkWorkshop has 100 people join in a minute, and at once.
 func BenchmarkWorkshop(b *testing.B) {
-	d := harness.Start(b)
+	d := harness.Start(b, harness.Debian)
 	for name, within := range map[string]time.Duration{"minute": time.Minute, "once": 0} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

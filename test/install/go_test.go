@@ -33,7 +33,7 @@ func installed(t *testing.T, settings ...string) {
 		t.Errorf("cloister version: %s, want its commit to be %s", out, this.Version)
 	}
 	t.Setenv("TEST_BINARY", program)
-	d := harness.Start(t, "--pool-max", "0", "--pool-min", "0") // ready means that a sandbox has run a command
+	d := harness.Start(t, harness.Debian, "--pool-max", "0", "--pool-min", "0") // ready means that a sandbox has run a command
 	id, code := d.CLI(t.Context(), "sandbox", "create")
 	if code != 0 {
 		t.Fatalf("sandbox create: exit code %d", code)

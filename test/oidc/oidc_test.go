@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,6 +25,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/controlplane"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 	"github.com/cloister-dev/cloister/internal/sso"
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 // startProvider returns the issuer of a provider that ends with the test, and what puts everybody there into groups.
@@ -32,9 +34,7 @@ func startProvider(t *testing.T) (string, func(groups string)) {
 	if _, err := exec.LookPath("npm"); err != nil {
 		t.Skip("npm is not installed")
 	}
-	if out, err := exec.CommandContext(t.Context(), "npm", "ci", "--no-fund", "--no-audit").CombinedOutput(); err != nil {
-		t.Fatalf("npm ci: %v\n%s", err, out)
-	}
+	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "oidc"))
 	cmd := exec.CommandContext(t.Context(), "node", "provider.mjs")
 	in, err1 := cmd.StdinPipe()
 	out, err2 := cmd.StdoutPipe()

@@ -18,9 +18,7 @@ import (
 func TestIncomingInAnyOrder(t *testing.T) {
 	const part, parts = 5000, 40
 	want := make([]byte, part*parts)
-	for i := range want {
-		want[i] = byte(rand.Int())
-	}
+	_, _ = rand.NewChaCha8([32]byte{1}).Read(want)
 	r, w, err := newPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/test/emulator"
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 const (
@@ -58,6 +59,7 @@ func TestEngine(t *testing.T) {
 	m.MakeDisk(t, root, diskSize)
 	err := m.Boot(t, patience)
 	if errors.Is(err, context.DeadlineExceeded) { // tests have timeouts of their own: it is the emulator that stands still
+		harness.Retried(t, "the VM stalled and was booted again")
 		t.Logf("the machine stood still, and is started anew; the end of its output:\n%s\nand of its console:\n%s",
 			last(text(t, m.File("results"))), last(text(t, m.File("console"))))
 		m.MakeDisk(t, root, diskSize)

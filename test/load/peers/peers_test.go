@@ -72,10 +72,7 @@ func BenchmarkPeers(b *testing.B) {
 // daemonOn starts a daemon whose sandboxes have the files of a tree.
 func daemonOn(b *testing.B, tree string) *harness.Daemon {
 	b.Helper()
-	d := harness.New(b, "--log-level", "info")
-	d.Flags[slices.Index(d.Flags, "--base-sources")+1] = "dir:" + tree
-	d.Up()
-	return d
+	return harness.Start(b, "--log-level", "info", "--base-sources", "dir:"+tree)
 }
 
 // settle waits until the pool is full and its last start has calmed down.

@@ -41,7 +41,7 @@ type runner struct {
 
 func newRunner(b *testing.B, name, program string) *runner {
 	b.Helper()
-	d := harness.New(b, "--log-level", "info")
+	d := harness.New(b, harness.Debian, "--log-level", "info")
 	b.Cleanup(func() { d.Use(harness.Binary(b)) }) // which clears away what an older one has made too
 	d.Use(program)
 	d.Up()

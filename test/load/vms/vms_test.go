@@ -62,7 +62,7 @@ func commandsOf(b *testing.B, cli func(context.Context, ...string) (string, int)
 // BenchmarkDefineAndStart measures the time until a new machine's QEMU runs, in turns with libvirt's define and start. Ours includes making its disk, its
 // seed, its network and its control group; libvirt is given a disk and makes none of the others.
 func BenchmarkDefineAndStart(b *testing.B) {
-	d := harness.Start(b, "--pool-min", "0", "--pool-max", "0")
+	d := harness.Start(b, harness.Debian, "--pool-min", "0", "--pool-max", "0")
 	run, api := commandsOf(b, d.CLI), d.Client()
 	guest, err := os.ReadFile(filepath.Join(harness.Root(), "internal", "vm", "testdata", "guest.bin"))
 	if err != nil {
@@ -108,7 +108,7 @@ func BenchmarkDefineAndStart(b *testing.B) {
 
 // BenchmarkClone measures the create of a sandbox in a virtual machine that begins with the memory of another one. It ends with an answer of the agent inside.
 func BenchmarkClone(b *testing.B) {
-	d := harness.Start(b, "--pool-min", "0", "--pool-max", "0", "--kernel-dir", emulator.Package(b, "amd64", "linux-image-cloud-amd64"))
+	d := harness.Start(b, harness.Debian, "--pool-min", "0", "--pool-max", "0", "--kernel-dir", emulator.Package(b, "amd64", "linux-image-cloud-amd64"))
 	run, api := commandsOf(b, d.CLI), d.Client()
 	run("template", "engine", "base", "qemu")
 	var first, clones, qemu times
