@@ -104,3 +104,25 @@ func (b *build) loadTreeFrom(ctx context.Context, f *os.File) error {
 	}
 	return nil
 }
+
+// Prefetch fills the cache for a later Build of the request, which may use another store with the same CacheDir. It has an
+// effect only if the first available source is a Debian suite.
+func (s *Store) Prefetch(ctx context.Context, req Request) (err error) {
+	available, err := s.Describe(ctx, req)
+	if err != nil {
+		return err
+	}
+	src, err := ParseSource(available.Source)
+	if err != nil || src.Kind != KindDebian {
+		return err
+	}
+	b, err := s.newBuild(src, req, func(Progress) {})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.close()) }()
+	if b.spool, err = tree.NewSpool(b.work); err != nil {
+		return err
+	}
+	return b.fromDebian(ctx)
+}

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -29,4 +30,29 @@ func TestOneBootstrapAtATime(t *testing.T) {
 	if runs := strings.Count(readAll(t, count), "run"); runs != 1 {
 		t.Errorf("debootstrap ran %d times, want once", runs)
 	}
+}
+
+// TestPrefetch checks that a build in another store reuses a prefetched bootstrap, and that a source that is not needed is not bootstrapped.
+func TestPrefetch(t *testing.T) {
+	requireHosts(t)
+	cache, count := t.TempDir(), filepath.Join(t.TempDir(), "count")
+	open := func() *Store {
+		s := newStore(t, func(c *Config) { c.CacheDir = cache })
+		fakeTools(s, fakeDebootstrap(t, "printf x >> "+count+protocol))
+		return s
+	}
+	expectRuns := func(when string, err error, want int) {
+		t.Helper()
+		runs, _ := os.ReadFile(count) // missing before the first run
+		if err != nil || len(runs) != want {
+			t.Fatalf("%s: %d bootstraps, %v; want %d", when, len(runs), err, want)
+		}
+	}
+	s := open()
+	expectRuns("an earlier source is available", s.Prefetch(t.Context(), Request{Sources: []string{"dir:" + t.TempDir(), "debian:bookworm"}}), 0)
+	req := Request{Sources: []string{"dir:" + filepath.Join(cache, "missing"), "debian:bookworm"}}
+	expectRuns("prefetch", s.Prefetch(t.Context(), req), 1)
+	assertNoLeftovers(t, s)
+	_, err := open().Build(t.Context(), req, nil)
+	expectRuns("build after the prefetch", err, 1)
 }
