@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -130,6 +131,7 @@ var mayImport = map[string][]string{
 	"internal/bench":         {"internal/retry", "internal/client", "internal/reach"},
 	"internal/daemon":        {"internal/..."},
 	"packaging/pages":        {"internal/cli", "internal/config"},
+	"packaging/prefetch":     {"internal/config", "internal/image"},
 	"internal/clustertest":   {"internal/sandbox", "internal/gen/...", "internal/api", "internal/auth", "internal/cluster", "internal/member", "internal/controlplane"},
 	"test/...":               {"internal/...", "test/..."},
 
@@ -197,9 +199,11 @@ func TestPackageComments(t *testing.T) {
 	}
 }
 
+var goList = sync.OnceValues(exec.Command("go", "list", "-json=ImportPath,Doc,Imports,GoFiles", "../...").Output)
+
 func listPackages(t *testing.T) []listed {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Doc,Imports,GoFiles", "../...").Output()
+	out, err := goList()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}

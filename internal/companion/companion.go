@@ -72,7 +72,7 @@ func build(ctx context.Context, from source, dir, name string) (string, error) {
 	}
 	defer func() { _ = os.RemoveAll(work) }() // it is nobody's
 	made := filepath.Join(work, name)
-	cmd := exec.CommandContext(ctx, goCommand(), "build", "-trimpath", "-ldflags=-s -w", "-o", made, "./cmd/"+name) //nolint:gosec // the compiler of this program
+	cmd := exec.CommandContext(ctx, goCommand(), "build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-s -w", "-o", made, "./cmd/"+name) //nolint:gosec // the compiler of this program
 	cmd.Dir = from.root
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-mod=readonly -buildvcs=false", "GOWORK=off")
 	if from.cache != "" {

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// job is one process: a single test, or all tests of a batch suite.
+type job struct {
+	suite suite
+	tests []testFunc
+	// command returns the process's command line. It compiles the test binary if necessary.
+	command func() ([]string, error)
+	dir     string
+}
+
+// binaries compiles each test binary once.
+type binaries struct {
+	dir      string
+	builders map[string]func() (string, error)
+}
+
+// of returns a function that compiles a package's test binary on its first call and returns the path.
+func (b *binaries) of(ctx context.Context, pkg, tag string) func() (string, error) {
+	path := filepath.Join(b.dir, strings.Trim(strings.ReplaceAll(pkg, "/", "-")+"-"+tag, "-")+".test")
+	if b.builders[path] == nil {
+		b.builders[path] = sync.OnceValues(func() (string, error) {
+			_, err := output(ctx, ".", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-tags="+tag, "-o", path, "./"+pkg)
+			return path, err
+		})
+	}
+	return b.builders[path]
+}
+
+// jobs returns the processes of the selected suites, in the order in which they start.
+func (r *run) jobs(ctx context.Context) ([]job, error) {
+	dir, err := filepath.Abs(filepath.Join("bin", "tests"))
+	if err != nil {
+		return nil, err
+	}
+	test2json, err := output(ctx, ".", "go", "tool", "-n", "test2json")
+	if err != nil {
+		return nil, err
+	}
+	built := &binaries{dir: dir, builders: map[string]func() (string, error){}}
+	var jobs []job
+	for _, s := range r.selected {
+		tests := slices.DeleteFunc(slices.Clone(r.tests), func(t testFunc) bool { return !s.runs(r.all, t) })
+		if s.batch {
+			jobs = append(jobs, batchJobs(s, tests, r.name != "full")...)
+			continue
+		}
+		for _, t := range tests {
+			binary := built.of(ctx, t.pkg, s.tag)
+			jobs = append(jobs, job{suite: s, tests: []testFunc{t}, dir: t.pkg, command: func() ([]string, error) {
+				path, err := binary()
+				return []string{
+					strings.TrimSpace(test2json), "-t", "-p", module + t.pkg, path,
+					"-test.v=test2json", "-test.paniconexit0", "-test.timeout=" + s.timeout.String(), "-test.run=^" + t.name + "$",
+				}, err
+			}})
+		}
+	}
+	return jobs, nil
+}
+
+// batchJobs returns the `go test` commands of a batch suite: one for the packages that always run, and one for those whose
+// results may come from Go's test cache. `make lint` runs vet.
+func batchJobs(s suite, tests []testFunc, useCache bool) []job {
+	var jobs []job
+	for _, cached := range []bool{false, true} {
+		j := job{suite: s, tests: slices.DeleteFunc(slices.Clone(tests), func(t testFunc) bool { return cached != (useCache && !t.usesHost) })}
+		args := []string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String()}
+		if !cached {
+			args = append(args, "-count=1")
+		}
+		for _, t := range j.tests {
+			if !slices.Contains(args, "./"+t.pkg) {
+				args = append(args, "./"+t.pkg)
+			}
+		}
+		if len(j.tests) > 0 {
+			j.command = func() ([]string, error) { return args, nil }
+			jobs = append(jobs, j)
+		}
+	}
+	return jobs
+}
+
+// outcome is what a finished job produced.
+type outcome struct {
+	events  []byte
+	results []*result
+	// cpu includes the child processes that the job waited for.
+	cpu        time.Duration
+	start, end time.Time
+}
+
+// execute runs the job with env added to the environment.
+func (j job) execute(ctx context.Context, env []string) outcome {
+	o := outcome{start: time.Now()}
+	var events bytes.Buffer
+	args, err := j.command()
+	if err != nil {
+		fmt.Fprintln(&events, err)
+	} else {
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the runner's own commands
+		cmd.Dir, cmd.Stdout, cmd.Stderr = j.dir, &events, &events
+		cmd.Env = append(cmd.Environ(), env...)
+		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+		cmd.WaitDelay = 10 * time.Second
+		if err = cmd.Run(); cmd.ProcessState != nil {
+			o.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		}
+	}
+	o.end, o.events = time.Now(), events.Bytes()
+	o.results = parseResults(j.suite.name, j.tests, o.events, err)
+	if !j.suite.batch {
+		o.results[0].cpu = o.cpu
+	}
+	return o
+}

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// fixedSeed is TEST_SEED in every run except `make test-full`. Its chaos plan has each kind of fault (TestPlanOfCI).
+const fixedSeed = "5"
+
+// run executes the selected suites.
+type run struct {
+	options
+	// name is the runner's command. It names the events file.
+	name          string
+	out           io.Writer
+	all, selected []suite
+	tests         []testFunc
+	passed        passRecords
+
+	mu       sync.Mutex // guards out, events and outcomes while jobs run
+	events   io.Writer
+	outcomes map[string][]outcome // by suite
+}
+
+var errFailed = errors.New("tests failed")
+
+// execute runs every job, also after a failure, and prints the summary.
+func (r *run) execute(ctx context.Context) error {
+	if len(r.selected) == 0 {
+		_, err := fmt.Fprintln(r.out, "No slow suite is due: each has passed on this host with its current inputs.")
+		return err
+	}
+	_, _ = fmt.Fprintf(r.out, "Running suites: %s\n", suiteNames(r.selected))
+	if err := r.prepare(ctx); err != nil {
+		return err
+	}
+	jobs, err := r.jobs(ctx)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join("bin", "test-results", r.name+".json")
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // the user who called sudo reads it
+		return err
+	}
+	events, err := os.Create(path) //nolint:gosec // below bin
+	if err != nil {
+		return err
+	}
+	r.events, r.outcomes = events, map[string][]outcome{}
+	if err := errors.Join(r.schedule(ctx, jobs), events.Close()); err != nil {
+		return err
+	}
+	for _, s := range r.selected {
+		if s.tier == tierSlow {
+			err = errors.Join(err, r.passed.record(s, r.totals(s).failed == 0))
+		}
+	}
+	if !r.summarize(path) {
+		return errors.Join(errFailed, err)
+	}
+	return err
+}
+
+// prepare runs the make targets that the suites need. Packaging replaces the embedded binaries, so a build for this host follows it.
+func (r *run) prepare(ctx context.Context) error {
+	for _, s := range r.selected {
+		if len(s.prepare) == 0 {
+			continue
+		}
+		_, _ = fmt.Fprintf(r.out, "Preparing suite %s: make %s\n", s.name, strings.Join(s.prepare, " "))
+		for _, args := range [][]string{s.prepare, {"build"}} {
+			if _, err := output(ctx, ".", "make", args...); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// schedule starts the jobs in order, each as soon as enough slots are free.
+func (r *run) schedule(ctx context.Context, jobs []job) error {
+	env := []string{"REQUIRE_HOSTS=1", "CGO_ENABLED=0"}
+	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != "full" { //nolint:forbidigo // a setting of the tests
+		env = append(env, "TEST_SEED="+fixedSeed)
+	}
+	var running sync.WaitGroup
+	slots := semaphore.NewWeighted(int64(r.slots))
+	for _, j := range jobs {
+		weight := int64(min(cmp.Or(j.suite.weight, 1), r.slots))
+		if slots.Acquire(ctx, weight) != nil {
+			break
+		}
+		running.Go(func() {
+			defer slots.Release(weight)
+			r.report(j, j.execute(ctx, env))
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}
+
+// report stores a job's outcome, and prints one line for the job and the output of its failed tests.
+func (r *run) report(j job, o outcome) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.outcomes[j.suite.name] = append(r.outcomes[j.suite.name], o)
+	if _, err := r.events.Write(o.events); err != nil {
+		_, _ = fmt.Fprintf(r.out, "Cannot store the test events: %v\n", err)
+	}
+	status, title := "ok", o.results[0].title()
+	if j.suite.batch {
+		title = fmt.Sprintf("%d %s tests", len(j.tests), j.suite.name)
+	}
+	for _, failure := range slices.DeleteFunc(slices.Clone(o.results), func(res *result) bool { return res.passed }) {
+		status = "FAIL"
+		_, _ = fmt.Fprintf(r.out, "\n=== Output of %s\n%s\n", failure.title(), strings.Join(failure.output, ""))
+	}
+	_, _ = fmt.Fprintf(r.out, "%-4s %7s wall %7s CPU  %s\n", status, seconds(o.end.Sub(o.start)), seconds(o.cpu), title)
+}

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// execute runs a command of the runner in the current directory and returns its output.
+func execute(t *testing.T, all []suite, passDir, command string) (string, error) {
+	t.Helper()
+	tests, err := findTests(".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	hashes, err := inputHashes(t.Context(), ".", all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	passed := passRecords{dir: passDir, hashes: hashes}
+	selected, err := selectSuites(all, command, nil, passed.due)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	r := &run{options: options{slots: 2, started: time.Now()}, name: command, out: &out, all: all, selected: selected, tests: tests, passed: passed}
+	err = r.execute(t.Context())
+	return out.String(), err
+}
+
+func TestRunReportsEveryFailure(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{
+		"unit/a/a_test.go": `package a
+import "testing"
+func TestFails(t *testing.T) { t.Error("wrong answer") }
+func TestSkips(t *testing.T) { t.Run("inner", func(t *testing.T) { t.Skip() }) }
+func TestPasses(t *testing.T) {}`,
+		"unit/broken/b_test.go":  "package broken\nimport \"testing\"\nfunc TestBroken(t *testing.T) { missingInUnit() }",
+		"hosts/broken/b_test.go": "package broken\nimport \"testing\"\nfunc TestBroken(t *testing.T) { missingInHosts() }",
+		"hosts/h_test.go": `package h
+import ("os"; "testing"; "time")
+func TestMain(m *testing.M) { if m.Run(); leaked { os.Exit(1) } }
+var leaked bool
+func TestLeaks(t *testing.T) { leaked = true }
+func TestPanics(t *testing.T) { panic("crashed") }
+func TestHangs(t *testing.T) { time.Sleep(time.Hour) }
+func TestRetries(t *testing.T) { t.Attr("retry", "second boot") }
+func TestSeed(t *testing.T) { if os.Getenv("TEST_SEED") == "" { t.Error("no seed") } }
+func TestSlow(t *testing.T) { t.Error("ran") }`,
+	}))
+	all := []suite{
+		{name: "unit", packages: []string{"unit/..."}, batch: true, timeout: time.Minute},
+		{name: "hosts", packages: []string{"hosts/..."}, timeout: 3 * time.Second},
+		{name: "heavy", tier: tierFull, packages: []string{"hosts"}, tests: []string{"TestSlow"}},
+	}
+	t.Setenv("TEST_SEED", "")
+	if err := os.Unsetenv("TEST_SEED"); err != nil {
+		t.Fatal(err)
+	}
+	out, err := execute(t, all, t.TempDir(), "test")
+	if !errors.Is(err, errFailed) {
+		t.Errorf("error %v, want %v", err, errFailed)
+	}
+	_, summary, _ := strings.Cut(out, "Slowest tests:")
+	for _, want := range []string{
+		"unit/a TestFails: failed\n      a_test.go:3: wrong answer", "unit/a TestSkips: TestSkips/inner was skipped",
+		"unit/broken: tests without a result: 1", "missingInUnit", "hosts/broken: tests without a result: 1", "missingInHosts",
+		"hosts TestPanics: failed", "panic: crashed", "hosts TestHangs: ", "panic: test timed out", "  hosts: failed",
+		"Retries: 1\n  hosts TestRetries: second boot", "only in `make test-full`: heavy", "\n4 passed, 7 failed\n",
+	} {
+		if !strings.Contains(summary, want) {
+			t.Errorf("the summary lacks %q", want)
+		}
+	}
+	if events, err := os.ReadFile("bin/test-results/test.json"); err != nil || !strings.Contains(string(events), `"Test":"TestPasses"`) {
+		t.Errorf("the events file lacks TestPasses: %v", err)
+	}
+	if t.Failed() {
+		t.Logf("output:\n%s", out)
+	}
+}
+
+func TestSlowSuiteRunsWhenItsInputsChange(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{
+		"input/a": "1",
+		"slow/s_test.go": `package s
+import ("os"; "testing")
+func TestSlow(t *testing.T) { if _, err := os.Stat("../input/bad"); err == nil { t.Fail() } }`,
+	}))
+	all := []suite{{name: "slow", tier: tierSlow, packages: []string{"slow"}, inputs: []string{"input"}, timeout: time.Minute}}
+	passDir := t.TempDir()
+	for _, step := range []struct{ name, write, want string }{
+		{"new host", "", "1 passed, 0 failed"},
+		{"no change", "", "No slow suite is due"},
+		{"unrelated file", "other", "No slow suite is due"},
+		{"changed input", "input/a", "1 passed, 0 failed"},
+		{"untracked input that breaks the test", "input/bad", "0 passed, 1 failed"},
+		{"after a failure", "", "0 passed, 1 failed"},
+	} {
+		if step.write != "" {
+			writeFiles(t, ".", map[string]string{step.write: "2"})
+		}
+		if out, _ := execute(t, all, passDir, "due"); !strings.Contains(out, step.want) {
+			t.Errorf("%s: want %q in the output:\n%s", step.name, step.want, out)
+		}
+	}
+}
+
+func TestOnlyHermeticPackagesAreCached(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{
+		"pure/a_test.go": "package a\nimport \"testing\"\nfunc TestPure(t *testing.T) {}",
+		"host/a_test.go": "package a\nimport (_ \"os/exec\"; \"testing\")\nfunc TestHost(t *testing.T) {}",
+	}))
+	all := []suite{{name: "unit", packages: []string{"pure", "host"}, batch: true, timeout: time.Minute}}
+	for _, step := range []struct{ command, cached string }{{"test", `\d`}, {"test", "1"}, {"full", "0"}} {
+		if out, err := execute(t, all, t.TempDir(), step.command); err != nil || !regexp.MustCompile(`\nunit +2 +0 +`+step.cached+` `).MatchString(out) {
+			t.Errorf("%s: %v; want %s cached results:\n%s", step.command, err, step.cached, out)
+		}
+	}
+}

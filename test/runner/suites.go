@@ -1,0 +1,158 @@
+package main
+
+import (
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// tier says which make targets run a suite.
+type tier int
+
+const (
+	// tierDefault runs in `make test`.
+	tierDefault tier = iota
+	// tierSlow runs in `make test-slow` when its inputs have changed.
+	tierSlow
+	// tierFull runs only in `make test-full`, which also runs the other tiers.
+	tierFull
+)
+
+// suite is a named set of tests.
+type suite struct {
+	name string
+	tier tier
+	// packages are directories. A trailing "/..." includes subdirectories.
+	packages []string
+	// tag is the build tag that the tests need, if any.
+	tag string
+	// tests limits the suite to these functions. Without it, the suite has each test of its packages that no other suite names.
+	tests []string
+	// nested is a build tag of tests that the suite's own tests compile and run inside a VM.
+	nested string
+	// batch runs all packages with one `go test` command instead of one process per test.
+	batch bool
+	// weight is the number of slots that one process takes. The default is 1.
+	weight  int
+	timeout time.Duration
+	// prepare is a make command line that runs before any test starts.
+	prepare []string
+	// inputs are the paths whose change makes a slow suite due.
+	inputs []string
+}
+
+// emulationWeight is the weight of a test that keeps one CPU busy with an emulated VM.
+const emulationWeight = slotsPerCPU
+
+// suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
+func suites() []suite {
+	return slices.Concat(defaultSuites(), slowSuites(), fullSuites())
+}
+
+func defaultSuites() []suite {
+	return []suite{
+		{name: "unit", packages: []string{"cmd/...", "internal/...", "packaging/...", "test/harness", "test/runner", "test/sim"}, batch: true, weight: 2, timeout: 15 * time.Minute},
+		{name: "console", packages: []string{"test/console"}, weight: 2, timeout: 15 * time.Minute},
+		{name: "sdk", packages: []string{"test/e2e", "test/oidc"}, timeout: 15 * time.Minute},
+		{name: "chaos", packages: []string{"test/chaos"}, timeout: 10 * time.Minute},
+		{name: "hosts", packages: []string{"test/hosts/..."}, timeout: 10 * time.Minute},
+	}
+}
+
+func slowSuites() []suite {
+	modules := []string{"go.mod", "go.sum"}
+	vms := []string{"internal/vm", "internal/vms", "internal/qmp", "internal/diskimage", "internal/guestnet", "test/harness", "test/hosts/vm_*"}
+	return []suite{
+		{
+			name: "cgroup2", tier: tierSlow, packages: []string{"test/hosts/cgroup2"}, tests: []string{"TestEngine"}, nested: "cgroup2",
+			weight: 2 * emulationWeight, timeout: 65 * time.Minute,
+			inputs: slices.Concat(modules, []string{"internal/engine", "test/emulator", "test/hosts/cgroup2"}),
+		},
+		{
+			name: "linux-boot", tier: tierSlow, packages: []string{"test/hosts", "test/e2e"}, weight: emulationWeight, timeout: 20 * time.Minute,
+			tests: []string{"TestVMLinux", "TestVMInside", "TestVMCredential", "TestVMWithoutAgent", "TestSandboxInMachine", "TestSDKKernel"},
+			inputs: slices.Concat(modules, vms, []string{
+				"cmd/cloister-guest", "internal/engine", "internal/guest", "internal/vmssh", "internal/cli/vms", "internal/cli/inside",
+				"test/emulator", "test/hosts/kernel_test.go", "test/e2e/kernel*", "test/e2e/package-lock.json",
+			}),
+		},
+		{
+			name: "vm-cycles", tier: tierSlow, packages: []string{"test/hosts"}, tests: []string{"TestVMCycles"}, timeout: 15 * time.Minute,
+			inputs: slices.Concat(modules, vms),
+		},
+		{
+			name: "go-install", tier: tierSlow, packages: []string{"test/install"}, tests: []string{"TestGoInstallRunsASandbox"},
+			weight: emulationWeight, timeout: 20 * time.Minute,
+			inputs: slices.Concat(modules, []string{"cmd", "internal/companion", "internal/console", "internal/engine", "internal/guest", "test/install"}),
+		},
+		{
+			name: "rpm", tier: tierSlow, packages: []string{"test/install"}, tests: []string{"TestTheRPMGoesIntoAnEmptyRoot"}, timeout: 5 * time.Minute,
+			prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
+			inputs:  slices.Concat(modules, []string{"Makefile", "packaging", "tools/package", "test/install"}),
+		},
+	}
+}
+
+func fullSuites() []suite {
+	const emulated, whole = "emulated", 2 * emulationWeight
+	return []suite{
+		{
+			name: "servers", tier: tierFull, packages: []string{"test/servers"}, tag: emulated, nested: "servers", weight: whole, timeout: 80 * time.Minute,
+		},
+		{
+			name: "kernels", tier: tierFull, packages: []string{"internal/engine/qemu"}, tag: emulated, tests: []string{"TestEngine"},
+			weight: whole, timeout: 40 * time.Minute,
+		},
+		{name: "networks", tier: tierFull, packages: []string{"test/networks"}, tag: emulated, weight: whole, timeout: 30 * time.Minute},
+		{
+			name: "vms", tier: tierFull, packages: []string{"test/hosts"}, tag: emulated, weight: emulationWeight, timeout: 60 * time.Minute,
+			tests: []string{"TestDebianImage", "TestNetworkOfVM", "TestClusterVMMoveFaults", "TestClusterVMNodeKilled"},
+		},
+		{
+			name: "package-machine", tier: tierFull, packages: []string{"test/install"}, tag: emulated, weight: whole, timeout: 30 * time.Minute,
+			tests:   []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64"},
+			prepare: []string{"machines", "package"},
+		},
+		{
+			name: "go-install-cgo", tier: tierFull, packages: []string{"test/install"}, tag: emulated, tests: []string{"TestGoInstallWithCgo"},
+			weight: whole, timeout: 40 * time.Minute,
+		},
+		{name: "bootstrap", tier: tierFull, packages: []string{"internal/image"}, tag: "hosts", tests: []string{"TestRealBootstrap"}, timeout: 20 * time.Minute},
+	}
+}
+
+// compiles reports whether the suite's build includes the test.
+func (s suite) compiles(t testFunc) bool {
+	return t.builtWith(s.tag) && slices.ContainsFunc(s.packages, func(pattern string) bool {
+		parent, recursive := strings.CutSuffix(pattern, "/...")
+		return t.pkg == parent || recursive && strings.HasPrefix(t.pkg, parent+"/")
+	})
+}
+
+// names reports whether the suite lists the test by name.
+func (s suite) names(t testFunc) bool { return s.compiles(t) && slices.Contains(s.tests, t.name) }
+
+// runs reports whether the suite runs the test directly.
+func (s suite) runs(all []suite, t testFunc) bool {
+	if len(s.tests) > 0 {
+		return s.names(t)
+	}
+	return s.compiles(t) && !slices.ContainsFunc(all, func(other suite) bool { return other.names(t) })
+}
+
+// suitesOf returns the suites that run the test, directly or inside a VM.
+func suitesOf(all []suite, t testFunc) []suite {
+	return slices.DeleteFunc(slices.Clone(all), func(s suite) bool {
+		nested := s.nested != "" && t.builtWith(s.nested) && !t.builtWith("")
+		return !nested && !s.runs(all, t)
+	})
+}
+
+func suiteNames(list []suite) string {
+	names := make([]string, len(list))
+	for i, s := range list {
+		names[i] = s.name
+	}
+	return strings.Join(names, ", ")
+}

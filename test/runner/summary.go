@@ -1,0 +1,138 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+)
+
+const slowestShown = 30
+
+// totals are the figures of one suite.
+type totals struct {
+	passed, failed, cached int
+	// wall is the time from the suite's first start to its last end. Suites overlap.
+	wall, cpu time.Duration
+	results   []*result
+}
+
+func (r *run) totals(s suite) totals {
+	var t totals
+	var start, end time.Time
+	for _, o := range r.outcomes[s.name] {
+		if start.IsZero() || o.start.Before(start) {
+			start = o.start
+		}
+		if o.end.After(end) {
+			end = o.end
+		}
+		t.cpu += o.cpu
+		t.results = append(t.results, o.results...)
+	}
+	t.wall = end.Sub(start)
+	for _, res := range t.results {
+		if res.passed {
+			t.passed++
+		} else {
+			t.failed++
+		}
+		if res.cached {
+			t.cached++
+		}
+	}
+	return t
+}
+
+// summarize prints the summary of the run and reports whether all tests passed.
+func (r *run) summarize(eventsPath string) bool {
+	var sum totals
+	var rows strings.Builder
+	for _, s := range r.selected {
+		t := r.totals(s)
+		fmt.Fprintf(&rows, "%s\t%d\t%d\t%d\t%s\t%s\n", s.name, t.passed, t.failed, t.cached, t.wall.Round(time.Second), t.cpu.Round(time.Second))
+		sum.passed, sum.failed, sum.results = sum.passed+t.passed, sum.failed+t.failed, append(sum.results, t.results...)
+	}
+	printSlowest(r.out, sum.results)
+	printProblems(r.out, sum.results)
+	table := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
+	_, _ = fmt.Fprintf(table, "\nSUITE\tPASSED\tFAILED\tCACHED\tWALL\tCPU\n%s", rows.String())
+	_ = table.Flush()
+	r.printOmitted()
+	_, _ = fmt.Fprintf(r.out, "Events: %s\nTotal time: %s\n%d passed, %d failed\n", eventsPath, time.Since(r.started).Round(time.Second), sum.passed, sum.failed)
+	return sum.failed == 0
+}
+
+func printSlowest(out io.Writer, results []*result) {
+	slowest := slices.SortedStableFunc(slices.Values(results), func(a, b *result) int { return cmp.Compare(b.wall, a.wall) })
+	_, _ = fmt.Fprintf(out, "\nSlowest tests:\n%8s %8s\n", "WALL", "CPU")
+	for _, res := range slowest[:min(len(slowest), slowestShown)] {
+		cpu := "-"
+		if res.cpu > 0 {
+			cpu = seconds(res.cpu)
+		}
+		_, _ = fmt.Fprintf(out, "%8s %8s  %s\n", seconds(res.wall), cpu, res.title())
+	}
+}
+
+// printProblems lists retries and failures.
+func printProblems(out io.Writer, results []*result) {
+	var retries, failures []string
+	for _, res := range results {
+		for _, what := range res.retries {
+			retries = append(retries, "  "+res.title()+": "+what+"\n")
+		}
+		if !res.passed {
+			failures = append(failures, "  "+res.title()+": "+cmp.Or(res.reason, "failed")+"\n"+excerpt(res.output))
+		}
+	}
+	_, _ = fmt.Fprintf(out, "\nRetries: %d\n%s", len(retries), strings.Join(retries, ""))
+	_, _ = fmt.Fprintf(out, "Failures: %d\n%s", len(failures), strings.Join(failures, ""))
+}
+
+var messageLine = regexp.MustCompile(`^\s*\S+_test\.go:\d+|^panic: `)
+
+// excerpt returns the last messages of a failed test. A reader who sees only the end of a long log needs them.
+func excerpt(output []string) string {
+	const maxLines = 4
+	var lines []string
+	for _, line := range output {
+		if messageLine.MatchString(line) {
+			lines = append(lines, fmt.Sprintf("      %.300s\n", strings.TrimSpace(line)))
+		}
+	}
+	return strings.Join(lines[max(0, len(lines)-maxLines):], "")
+}
+
+// printOmitted lists the suites that did not run.
+func (r *run) printOmitted() {
+	var due, unchanged, full []suite
+	for _, s := range r.all {
+		switch {
+		case s.tier == tierDefault || slices.ContainsFunc(r.selected, func(ran suite) bool { return ran.name == s.name }):
+		case s.tier == tierFull:
+			full = append(full, s)
+		case r.passed.due(s):
+			due = append(due, s)
+		default:
+			unchanged = append(unchanged, s)
+		}
+	}
+	if len(due)+len(unchanged)+len(full) > 0 {
+		_, _ = fmt.Fprintln(r.out, "\nLeft to `make test-full`:")
+	}
+	for _, group := range []struct {
+		label  string
+		suites []suite
+	}{{"slow, due in `make test-slow`", due}, {"slow, passed with the current inputs", unchanged}, {"only in `make test-full`", full}} {
+		if len(group.suites) > 0 {
+			_, _ = fmt.Fprintf(r.out, "  %s: %s\n", group.label, suiteNames(group.suites))
+		}
+	}
+}
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
