@@ -48,8 +48,8 @@ type Engine interface { //nolint:interfacebloat // all that a node does with gue
 	// the disk, and the guest goes on, or with spec.Hold stands still until Thaw or Stop. After an error the guest goes
 	// on as if nothing had been asked; what is in spec.Dir is then worthless. Should this process end in the middle, the
 	// guest is left running or standing still, never ended: Thaw or Stop decides.
-	// Errors: ErrNotFound, ErrUnsupported for a kind that the engine cannot save, ErrUnavailable for a full disk or a
-	// guest that does not stand still in time.
+	// Errors: ErrNotFound, ErrUnsupported for a kind that the engine cannot save, ErrUnavailable for a full disk, a
+	// node that lacks the memory for the save, or a guest that does not stand still in time.
 	Save(ctx context.Context, id sandbox.ID, spec SaveSpec) (Saved, error)
 
 	// Thaw lets a guest that stands still go on. For one that runs it does nothing. ErrNotFound when it does not exist.

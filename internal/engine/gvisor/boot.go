@@ -97,6 +97,7 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 	corrected.Restored(*guestKernel.of(l))
 	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
 	(*controlServer.of(l)).Register(b.first)
+	(*controlServer.of(l)).Register(&watching.heap)
 	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
 	shared := map[string]bool{}
 	for _, hint := range (*mountHints.of(l)).Mounts {

@@ -53,6 +53,7 @@ func (e *Engine) end(ctx context.Context, g *guest) error {
 		}
 	}
 	g.finish(e.cgroups)
+	e.restoreLimit(ctx, g) // releases its reservations, and waits for an attempt in flight
 	return nil
 }
 

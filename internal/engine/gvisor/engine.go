@@ -57,6 +57,8 @@ type Engine struct {
 	starter *starter
 	parking parking
 
+	headroom headroom
+
 	mu     sync.Mutex
 	guests map[sandbox.ID]*guest
 }

@@ -51,6 +51,8 @@ type guest struct {
 	// diskFD is the sentry's descriptor of the file that holds what the guest wrote; -1 until it was looked up.
 	diskFD int
 
+	loan limitLoan
+
 	noticing sync.Mutex // held by who waits for a notice
 	notices  *noticeReader
 }
@@ -90,6 +92,7 @@ func (e *Engine) find(id sandbox.ID) (*guest, error) {
 		return first, nil
 	}
 	e.guests[id] = g
+	e.resumeLoan(g)
 	return g, nil
 }
 

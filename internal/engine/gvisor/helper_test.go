@@ -33,6 +33,7 @@ var times = flag.Int("times", 1, "how many times as often the tests repeat that 
 type place struct {
 	root, scratch, saves, parent string
 	exe                          string // the sentry's program; empty means the tests' own where it can be
+	sentryBytes                  int64  // 0 means the default
 }
 
 func newPlace(tb testing.TB) place {
@@ -70,7 +71,7 @@ func newPlaceIn(tb testing.TB, parent string) place {
 
 func (p place) config(tb testing.TB) Config {
 	tb.Helper()
-	c := Config{Root: p.root, CgroupParent: p.parent, ExePath: p.exe}
+	c := Config{Root: p.root, CgroupParent: p.parent, ExePath: p.exe, SentryBytes: p.sentryBytes}
 	if ownSentry() {
 		c.ExePath = built(tb, "sentry")
 	}

@@ -49,6 +49,7 @@ type memoryWatch struct {
 	limit   int64 // of the guest's own memory
 	group   groupMemory
 	notices *noticeWriter
+	heap    Heap
 
 	begun  sync.Once
 	asleep atomic.Bool
@@ -82,11 +83,26 @@ func (w *memoryWatch) notice(call kernel.SyscallFn) kernel.SyscallFn {
 // anything to the first process: the agent would die of it.
 func (w *memoryWatch) refuseProcesses(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		if t.ThreadGroup() != t.Kernel().GlobalInit() && !makesThread(t, n, args) && w.group.left() < w.group.spare(w.limit)/forkPart {
+		if t.ThreadGroup() != t.Kernel().GlobalInit() && !makesThread(t, n, args) && w.groupShort(forkPart, false) {
 			return 0, nil, linuxerr.EAGAIN
 		}
 		return call(t, n, args)
 	}
+}
+
+// groupShort reports whether less than 1/part of the cgroup's spare memory is left, not counting the sentry's garbage.
+// With force it ignores the rate limit on garbage collections.
+func (w *memoryWatch) groupShort(part int64, force bool) bool {
+	if w.groupRoom(part) >= 0 {
+		return false
+	}
+	w.heap.release(force)
+	return w.groupRoom(part) < 0
+}
+
+// groupRoom returns how much the cgroup can grow until only 1/part of its spare memory is left.
+func (w *memoryWatch) groupRoom(part int64) int64 {
+	return w.group.left() - w.group.spare(w.limit)/part
 }
 
 // makesThread reports whether a call of the clone family makes a thread, or cannot succeed.
@@ -126,7 +142,7 @@ func (w *memoryWatch) room(k *kernel.Kernel) int64 {
 	if err != nil {
 		return w.limit // it is asked again soon
 	}
-	return min(w.limit-int64(used), w.group.left()-w.group.spare(w.limit)/killPart) //nolint:gosec // no machine has 2^63 bytes
+	return min(w.limit-int64(used), w.groupRoom(killPart)) //nolint:gosec // no machine has 2^63 bytes
 }
 
 // rest sleeps until something in the guest runs, if nothing does.
@@ -159,12 +175,15 @@ func (w *memoryWatch) relieve(k *kernel.Kernel) {
 	still := standstill{}
 	defer still.end(nil)
 	for w.room(k) < 0 {
-		v := largest(k, w.limit)
+		still.begin(k)
+		v := largest(k, w.limit) // blocks while a save is in flight
+		if k.IsPaused() || !w.groupShort(killPart, true) && w.room(k) >= 0 {
+			return // a save or its garbage used the memory
+		}
 		if v.group == nil {
 			w.exhausted(k, still)
 			return
 		}
-		still.begin(k)
 		w.notices.add(k.MonotonicClock().Now().Nanoseconds(), engine.Killed{PID: int(v.pid), Name: v.name, MemoryBytes: v.bytes, LimitBytes: w.limit})
 		// The only error is that the process has ended.
 		_ = k.SendExternalSignalThreadGroup(v.group, &linux.SignalInfo{Signo: int32(unix.SIGKILL), Code: linux.SI_KERNEL})

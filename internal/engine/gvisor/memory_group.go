@@ -59,11 +59,7 @@ func cachedFiles(stat []byte) int64 {
 // watched opens what the sentry watches the guest's memory by: what its control group uses, in two files, and where notices go.
 func (s *starting) watched() ([]*os.File, error) {
 	var files []*os.File
-	usage := "memory.usage_in_bytes"
-	if s.e.cgroups.unified() {
-		usage = "memory.current"
-	}
-	for _, name := range []string{usage, "memory.stat"} {
+	for _, name := range []string{s.e.cgroups.usageFile(), "memory.stat"} {
 		f, err := os.Open(s.e.cgroups.file(s.spec.ID, "memory", name))
 		if err != nil {
 			closeAll(files)

@@ -92,7 +92,12 @@ func (s *saving) run(ctx context.Context) (engine.Saved, error) {
 	if s.spec.Kind == engine.SaveMemory {
 		_ = s.e.call(ctx, s.g, mounts.CallList, &s.mounts) // an earlier version's sentry does not know the call, and has none
 	}
+	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind)
+	if err != nil {
+		return engine.Saved{}, err
+	}
 	saved, err := write(ctx)
+	defer done(err) // after the thaw, so that it adds no downtime
 	if err == nil && s.spec.Hold || err != nil && stood {
 		return saved, err
 	}

@@ -58,6 +58,8 @@ type starting struct {
 	// late are mounts that the guest's checkpoint lacks: it gets them once it runs.
 	late []engine.Mount
 	dirs dirServer // of the others
+	// release ends the reservation of node memory for a restore; nil without one.
+	release func()
 }
 
 // Start makes a guest and runs its first process. See engine.Engine.
@@ -148,6 +150,9 @@ func (e *Engine) reserve(id sandbox.ID) error {
 func (s *starting) run(ctx context.Context) (*guest, error) {
 	err := s.prepare(ctx)
 	if err == nil {
+		err = s.borrow(ctx)
+	}
+	if err == nil {
 		err = s.begin(ctx)
 	}
 	err = errors.Join(s.dirs.wait(), err, s.hangUp())
@@ -156,7 +161,14 @@ func (s *starting) run(ctx context.Context) (*guest, error) {
 		g, err = s.settle()
 	}
 	if err == nil {
+		if s.release != nil {
+			g.loan.lifted, g.loan.releases = true, []func(){s.release}
+			s.e.restoreLimit(ctx, g)
+		}
 		return g, nil
+	}
+	if s.release != nil {
+		defer s.release()
 	}
 	err = s.explain(err)
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)

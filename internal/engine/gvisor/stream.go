@@ -186,6 +186,7 @@ type inflow struct {
 	// files are for the server; with them is the end of the pages' pipe that it reads. They are the start's until take.
 	files map[string]*os.File
 	pages *os.File
+	sizes map[string]savedFile // from the manifest
 }
 
 // receiveHead reads what comes before the pages.
@@ -216,6 +217,7 @@ func (in *inflow) receiveHead(spec *engine.Spec) error {
 	if err != nil {
 		return fmt.Errorf("stream: %w", err)
 	}
+	in.sizes = m.Files
 	for _, name := range streamedFiles() {
 		size := m.Files[name].Bytes
 		if size > maxStreamed {

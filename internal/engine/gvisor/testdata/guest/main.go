@@ -163,6 +163,12 @@ func answer(cmd, arg string) string {
 	case "hog": // another process takes memory
 		out, err := exec.Command("/proc/self/exe", "alloc", arg).CombinedOutput()
 		return fmt.Sprint(err, string(out))
+	case "files": // directory count
+		return manyFiles(strings.Fields(arg))
+	case "spawn": // a process that exits immediately
+		return fmt.Sprint(exec.Command("/guest", "exit", "0").Run())
+	case "idle": // a process that runs until it is killed
+		return fmt.Sprint(exec.Command("/guest", "sleep").Start())
 	case "dmesg":
 		log := make([]byte, 1<<17)
 		n, err := syscall.Klogctl(3, log)

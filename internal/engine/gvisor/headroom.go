@@ -1,0 +1,335 @@
+package gvisor
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
+	runscboot "gvisor.dev/gvisor/runsc/boot"
+
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// gVisor encodes and decodes a whole kernel in the sentry's heap, which takes several times the kernel's own size. That memory
+// comes from the node: the engine reserves an estimate, lifts the limit of the guest's cgroup, and restores the limit once the
+// sentry has released the memory. The sentry's memory watch enforces the guest's own limit throughout.
+// See docs/decisions/save-memory.md.
+
+const (
+	// saveFactor bounds the additional memory of a save, in multiples of the sentry's heap. Measured with many files: 2 to 3.
+	saveFactor = 4
+	// filesDivisor bounds that of a save without memory, as a fraction of the heap. Measured: a quarter.
+	filesDivisor = 2
+	// loadFactor bounds the memory of a restore, in multiples of the state file's size. Measured: 15.
+	loadFactor = 20
+	// treeFactor is the same for the archive of a checkpoint without memory. Measured: 3.
+	treeFactor = 4
+	// baseHeap is the heap of a sentry with next to no state. It needs no reservation.
+	baseHeap = 16 << 20
+	// baseLoad is the part of a restore's memory that needs no reservation, because every start may take as much.
+	baseLoad = 64 << 20
+	// largeHeap is the size above which a sentry is asked to release its garbage after a save or a restore.
+	largeHeap = 48 << 20
+
+	// limitMargin must be free below a limit before it is restored, because the guest may be running.
+	limitMargin = 8 << 20
+	// limitRetry is the interval at which the engine polls a reservation or retries to restore a limit.
+	limitRetry = 250 * time.Millisecond
+	// releaseTimeout bounds one attempt to restore a limit.
+	releaseTimeout = 30 * time.Second
+)
+
+// headroom tracks the node memory that saves and restores in flight have reserved.
+type headroom struct {
+	mu       sync.Mutex
+	reserved int64
+}
+
+// reserve waits until the node has need bytes that no other save or restore has reserved. It returns ErrUnavailable if the node
+// lacks them even with no other reservation. The caller calls release once.
+func (h *headroom) reserve(ctx context.Context, need int64, available func() int64) (release func(), err error) {
+	if need <= 0 {
+		return func() {}, nil
+	}
+	tick := time.NewTicker(limitRetry)
+	defer tick.Stop()
+	for {
+		free := available()
+		h.mu.Lock()
+		others := h.reserved
+		granted := need <= free-others
+		if granted {
+			h.reserved += need
+		}
+		h.mu.Unlock()
+		if granted {
+			return func() {
+				h.mu.Lock()
+				defer h.mu.Unlock()
+				h.reserved -= need
+			}, nil
+		}
+		if others == 0 {
+			return nil, sandbox.Unavailablef("the sandbox's state needs about %d MiB of the node's memory, but only %d MiB are available: "+
+				"free memory on the node, or delete files in the sandbox", need>>20, max(free, 0)>>20)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for %d MiB of the node's memory: %w", need>>20, ctx.Err())
+		case <-tick.C:
+		}
+	}
+}
+
+// limitLoan is the state of a guest's lifted memory limit.
+type limitLoan struct {
+	mu       sync.Mutex // held while the limit is changed
+	lifted   bool
+	saves    int      // in flight
+	unsure   bool     // the sentry may still be executing a save that its caller has abandoned
+	retrying bool     // a goroutine is running retryLimit
+	releases []func() // of the reservations, called when the loan ends
+}
+
+// close ends the loan. Preconditions: l.mu is locked.
+func (l *limitLoan) close() {
+	for _, release := range l.releases {
+		release()
+	}
+	l.lifted, l.unsure, l.releases = false, false, nil
+}
+
+// borrowForSave lifts a guest's memory limit. The caller calls done with the result of the save.
+func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKind) (done func(error), err error) {
+	if g.lifted() { // do not mistake the garbage of an earlier save for state
+		e.restoreLimit(ctx, g)
+	}
+	heap := e.cgroups.heapBytes(g.id) - baseHeap
+	need := heap * saveFactor
+	if kind != engine.SaveMemory {
+		need = heap / filesDivisor
+	}
+	release, err := e.headroom.reserve(ctx, need, e.cgroups.available)
+	if err != nil {
+		return nil, err
+	}
+	g.loan.mu.Lock()
+	g.loan.lifted, g.loan.releases = true, append(g.loan.releases, release)
+	g.loan.saves++
+	err = e.cgroups.liftLimit(g.id)
+	g.loan.mu.Unlock()
+	done = func(saveErr error) {
+		g.loan.mu.Lock()
+		g.loan.saves--
+		g.loan.unsure = g.loan.unsure || saveErr != nil
+		g.loan.mu.Unlock()
+		e.restoreLimit(ctx, g)
+	}
+	if err != nil {
+		done(nil)
+		return nil, err
+	}
+	return done, nil
+}
+
+// borrow lifts the memory limit of a guest that starts from a checkpoint.
+func (s *starting) borrow(ctx context.Context) (err error) {
+	if s.from.Kind == "" {
+		return nil
+	}
+	if s.release, err = s.e.headroom.reserve(ctx, s.loadBytes()-baseLoad, s.e.cgroups.available); err != nil {
+		return err
+	}
+	return s.e.cgroups.liftLimit(s.spec.ID)
+}
+
+// loadBytes estimates the memory that the sentry needs to decode its checkpoint.
+func (s *starting) loadBytes() int64 {
+	files := s.from.Files
+	if s.inflow != nil {
+		files = s.inflow.sizes
+	}
+	return files[checkpointfiles.StateFileName].Bytes*loadFactor + files[checkpointfiles.FSCheckpointMultiTarFileName].Bytes*treeFactor
+}
+
+// resumeLoan takes over a lifted limit from a process that died during a save.
+func (e *Engine) resumeLoan(g *guest) {
+	if !g.running() || !e.cgroups.limitLifted(g.id) {
+		return
+	}
+	g.loan.mu.Lock()
+	defer g.loan.mu.Unlock()
+	g.loan.lifted, g.loan.unsure = true, true
+	e.retryLimit(context.Background(), g)
+}
+
+func (g *guest) lifted() bool {
+	g.loan.mu.Lock()
+	defer g.loan.mu.Unlock()
+	return g.loan.lifted
+}
+
+// restoreLimit restores a lifted limit. If that is not yet safe, it continues in the background.
+func (e *Engine) restoreLimit(ctx context.Context, g *guest) {
+	g.loan.mu.Lock()
+	defer g.loan.mu.Unlock()
+	if err := e.tryLimit(ctx, g); err != nil {
+		e.log.LogAttrs(ctx, slog.LevelWarn, "memory limit not restored yet, retrying", slog.String("sandbox_id", string(g.id)), slog.Any("err", err))
+		e.retryLimit(context.WithoutCancel(ctx), g)
+	}
+}
+
+// retryLimit starts a goroutine that exits when the limit is restored or the guest has exited. Preconditions: g.loan.mu is locked.
+func (e *Engine) retryLimit(ctx context.Context, g *guest) {
+	if g.loan.retrying {
+		return
+	}
+	g.loan.retrying = true
+	go func() {
+		for delay, again := limitRetry, true; again; delay = min(2*delay, 16*limitRetry) {
+			<-time.After(delay)
+			g.loan.mu.Lock()
+			again = e.tryLimit(ctx, g) != nil
+			g.loan.retrying = again
+			g.loan.mu.Unlock()
+		}
+	}()
+}
+
+// tryLimit makes one attempt to restore a lifted limit. Preconditions: g.loan.mu is locked.
+func (e *Engine) tryLimit(ctx context.Context, g *guest) error {
+	if !g.running() { // the cgroup may belong to a new guest with the same id
+		g.loan.close()
+	}
+	if !g.loan.lifted || g.loan.saves > 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	if g.loan.unsure {
+		var stacks string
+		if err := e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil {
+			return err
+		}
+		if servesOtherCalls(stacks) {
+			return errors.New("the sentry is still saving")
+		}
+		g.loan.unsure = false
+	}
+	if e.cgroups.heapBytes(g.id) > largeHeap {
+		_ = e.call(ctx, g, callReleaseMemory, nil) // sentries of earlier versions lack the call, and release memory within minutes
+	}
+	if err := e.cgroups.lowerLimit(g.id, e.groupBytes(g)); err != nil {
+		return err
+	}
+	g.loan.close()
+	return nil
+}
+
+// groupBytes returns the regular limit of a guest's cgroup.
+func (e *Engine) groupBytes(g *guest) int64 { return g.rec.MemoryBytes + e.cfg.SentryBytes }
+
+// servesOtherCalls reports whether a sentry has a control connection besides the one that requested its stacks. Connections are
+// accepted in order, so this also detects a save that has been sent but has not started.
+func servesOtherCalls(stacks string) bool {
+	return strings.Count(stacks, "created by gvisor.dev/gvisor/pkg/urpc.(*Server).StartHandling") > 1
+}
+
+// liftLimit removes the memory limit of a guest's cgroup. The budget of the parent cgroup still applies.
+func (c *cgroups) liftLimit(id sandbox.ID) error { return c.write(id, c.memoryLimit(0)) }
+
+// limitLifted reports whether a guest's cgroup has no memory limit. On cgroup v1 the swap limit is lifted first and restored last.
+func (c *cgroups) limitLifted(id sandbox.ID) bool {
+	return c.limitOf(id, "memory.memsw.limit_in_bytes") == math.MaxInt64 || c.limitOf(id, c.limitFile()) == math.MaxInt64
+}
+
+// lowerLimit limits a guest's cgroup, unless it uses too much: cgroup v2 would respond by killing the guest.
+func (c *cgroups) lowerLimit(id sandbox.ID, limit int64) error {
+	target := limit - limitMargin
+	total, cached := c.charged(id)
+	if total-cached > target {
+		return fmt.Errorf("the cgroup uses %d MiB, and its limit is %d MiB", (total-cached)>>20, limit>>20)
+	}
+	if !c.unified() {
+		// The peak is reset because outgrew compares it with the limit.
+		return c.write(id, append(c.memoryLimit(limit), setting{"memory", "memory.max_usage_in_bytes", "0", true}))
+	}
+	var errs []error
+	if total > target { // unlike memory.max, memory.high evicts the page cache without ever killing
+		errs = append(errs, c.write(id, []setting{{"memory", "memory.high", strconv.FormatInt(target, 10), false}}))
+		if total, _ = c.charged(id); total > limit {
+			errs = append(errs, fmt.Errorf("the cgroup still uses %d MiB after reclaim", total>>20))
+		}
+	}
+	errs = append(errs, c.write(id, []setting{{"memory", "memory.high", "max", false}}))
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	return c.write(id, c.memoryLimit(limit))
+}
+
+func (c *cgroups) limitFile() string {
+	if c.unified() {
+		return "memory.max"
+	}
+	return "memory.limit_in_bytes"
+}
+
+func (c *cgroups) usageFile() string {
+	if c.unified() {
+		return "memory.current"
+	}
+	return "memory.usage_in_bytes"
+}
+
+// limitOf reads a memory limit. It returns math.MaxInt64 for no limit, and 0 if the file cannot be read.
+func (c *cgroups) limitOf(id sandbox.ID, name string) int64 {
+	n, err := readNumber(c.file(id, "memory", name))
+	if errors.Is(err, strconv.ErrSyntax) || n > math.MaxInt64/2 { // "max" on v2; on v1 a number that depends on the page size
+		return math.MaxInt64
+	}
+	return n
+}
+
+// charged returns the memory that is charged to a guest's cgroup, or to the parent if id is empty, and how much of it is page cache.
+func (c *cgroups) charged(id sandbox.ID) (total, cached int64) {
+	total, _ = readNumber(c.file(id, "memory", c.usageFile())) // a cgroup that is gone uses nothing
+	stat, _ := os.ReadFile(c.file(id, "memory", "memory.stat"))
+	return total, cachedFiles(stat)
+}
+
+// heapBytes returns the anonymous memory of a guest's cgroup. That is the sentry's heap, since the guest's pages are shared memory.
+func (c *cgroups) heapBytes(id sandbox.ID) int64 {
+	stat := readKeyed(c.file(id, "memory", "memory.stat"))
+	return stat["anon"] + stat["rss"] // v2 has the first, v1 the second
+}
+
+// available returns how much more memory all guests together can use, within their budget and on the host.
+func (c *cgroups) available() int64 {
+	total, cached := c.charged("")
+	return min(c.limitOf("", c.limitFile())-max(total-cached, 0), hostAvailable())
+}
+
+// hostAvailable returns MemAvailable of /proc/meminfo in bytes, or the free memory if that is missing.
+func hostAvailable() int64 {
+	raw, _ := os.ReadFile("/proc/meminfo") // handled below
+	_, rest, _ := bytes.Cut(raw, []byte("MemAvailable:"))
+	var kib int64
+	if _, err := fmt.Sscan(string(rest), &kib); err == nil {
+		return kib << 10
+	}
+	var info unix.Sysinfo_t
+	_ = unix.Sysinfo(&info)                       // cannot fail with a valid pointer
+	return int64(info.Freeram) * int64(info.Unit) //nolint:gosec // no host has 2^63 bytes
+}

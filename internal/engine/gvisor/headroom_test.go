@@ -1,0 +1,223 @@
+package gvisor
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// manyFiles is for runs at real size, such as go test ./internal/engine/gvisor -run ManyFilesSurvive -v -files 300000.
+var manyFiles = flag.Int("files", 0, "run the tests with many files in a guest of 512 MiB that has this many")
+
+// crowded is a guest with so many files that saving it takes more memory than its cgroup allows.
+type crowded struct {
+	place
+
+	e     *Engine
+	spec  engine.Spec
+	wire  wire
+	limit int64  // of its cgroup
+	last  string // the path of its last file
+}
+
+func newCrowded(t *testing.T) crowded {
+	t.Helper()
+	c := crowded{place: newPlace(t), wire: newWire(t)}
+	files, memory := *manyFiles, int64(512<<20)
+	if files == 0 {
+		files, memory, c.sentryBytes = 12000, 40<<20, 40<<20
+	}
+	c.e, c.spec = c.open(t), c.place.spec(t, "serve", ":"+strconv.Itoa(guestPort))
+	c.spec.NetNS, c.spec.Limits.MemoryBytes = c.wire.path, memory
+	if err := c.e.Start(testContext(t), c.spec); err != nil {
+		t.Fatal(err)
+	}
+	c.limit = c.e.cgroups.limitOf(c.spec.ID, c.e.cgroups.limitFile())
+	for made := 0; made < files; made += 15000 { // each command has a timeout
+		n := min(15000, files-made)
+		if got := c.wire.ask(t, fmt.Sprintf("files /n%d %d", made, n)); got != fmt.Sprint(n, " ok") {
+			t.Fatalf("create files after %d: %s", made, got)
+		}
+		c.last = fmt.Sprintf("/n%d/%d/file-%d.js", made, (n-1)/1000, (n-1)%1000)
+	}
+	c.wire.ask(t, "put "+c.last+" work")
+	c.wire.ask(t, "idle")
+	return c
+}
+
+// wantIntact checks that a guest has its files, can start a process, has lost none, and gets its limit back.
+func (c crowded) wantIntact(t *testing.T, e *Engine, id sandbox.ID, w wire) {
+	t.Helper()
+	if got := w.ask(t, "spawn"); got != "<nil>" {
+		t.Errorf("start a process: %s", got)
+	}
+	if got := w.ask(t, "cat "+c.last); got != "work" {
+		t.Errorf("the last file contains %q", got)
+	}
+	await(t, "the memory limit", func() bool {
+		return !e.cgroups.limitLifted(id) && e.cgroups.limitOf(id, e.cgroups.limitFile()) == c.limit
+	})
+	if log := w.ask(t, "dmesg"); strings.Contains(log, "Out of memory") {
+		t.Errorf("a process was killed: %s", log)
+	}
+}
+
+func TestManyFilesSurviveSaves(t *testing.T) {
+	c := newCrowded(t)
+	for i, kind := range []engine.SaveKind{engine.SaveMemory, engine.SaveFiles, engine.SaveLayer} {
+		begin := time.Now()
+		dir, saved := c.save(t, c.e, c.spec.ID, engine.SaveSpec{Kind: kind})
+		t.Logf("%s: saved %d MiB in %v", kind, saved.Bytes>>20, time.Since(begin))
+		c.wantIntact(t, c.e, c.spec.ID, c.wire)
+		if kind == engine.SaveLayer {
+			continue
+		}
+		begin = time.Now()
+		s, w := c.again(t, c.e, c.spec, dir, 1+i)
+		t.Logf("%s: restored in %v", kind, time.Since(begin))
+		c.wantIntact(t, c.e, s.ID, w)
+		if err := c.e.Stop(testContext(t), s.ID); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	r, w := io.Pipe()
+	ctx, saved := testContext(t), make(chan error, 1)
+	go func() {
+		_, err := c.e.Save(ctx, c.spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Stream: w, Hold: true})
+		_ = w.CloseWithError(err)
+		saved <- err
+	}()
+	to := c.spec
+	to.Stream = r
+	moved, target := c.again(t, c.e, to, "", 3)
+	if err := <-saved; err != nil {
+		t.Fatalf("stream: %v", err)
+	}
+	c.wantIntact(t, c.e, moved.ID, target)
+}
+
+func TestManyFilesSurviveFailedSaves(t *testing.T) {
+	c := newCrowded(t)
+	id, groups := c.spec.ID, c.e.cgroups
+	spec := func() engine.SaveSpec { return engine.SaveSpec{Kind: engine.SaveMemory, Dir: t.TempDir()} }
+
+	t.Log("the node lacks the memory")
+	total, cached := groups.charged("")
+	if err := groups.write("", groups.memoryLimit(total-cached+32<<20)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.e.Save(testContext(t), id, spec()); !errors.Is(err, sandbox.ErrUnavailable) || !strings.Contains(err.Error(), "node's memory") {
+		t.Errorf("got %v, want the save to be rejected", err)
+	}
+	if err := groups.liftLimit(""); err != nil {
+		t.Fatal(err)
+	}
+	c.wantIntact(t, c.e, id, c.wire)
+
+	t.Log("the caller gives up")
+	before := groups.heapBytes(id)
+	ctx, cancel := context.WithCancel(testContext(t))
+	defer cancel()
+	done, first := make(chan error, 1), spec()
+	go func() {
+		_, err := c.e.Save(ctx, id, first)
+		done <- err
+	}()
+	await(t, "the save", func() bool { return groups.heapBytes(id) > before+8<<20 || len(done) > 0 })
+	cancel()
+	<-done
+	c.wantIntact(t, c.e, id, c.wire)
+
+	t.Log("the daemon dies")
+	before, second := groups.heapBytes(id), spec()
+	helpElsewhereUntil(t, c.place, help{ID: id, Save: &second}, func() bool { return groups.heapBytes(id) > before+8<<20 })
+	next := c.open(t)
+	if _, err := next.List(testContext(t)); err != nil {
+		t.Fatal(err)
+	}
+	c.wantIntact(t, next, id, c.wire)
+}
+
+func TestReservationsWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h headroom
+		available := func() int64 { return 100 }
+		release, err := h.reserve(t.Context(), 60, available)
+		if err != nil {
+			t.Fatal(err)
+		}
+		begin := time.Now()
+		time.AfterFunc(time.Minute, release)
+		if release, err = h.reserve(t.Context(), 60, available); err != nil || time.Since(begin) < time.Minute {
+			t.Fatalf("got %v after %v, want to wait for the first reservation", err, time.Since(begin))
+		}
+		release()
+		if _, err := h.reserve(t.Context(), 101, available); !errors.Is(err, sandbox.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
+	})
+}
+
+// TestLowerLimitOnV2 uses plain files. The kernel would kill a cgroup whose memory.max is set below its usage.
+func TestLowerLimitOnV2(t *testing.T) {
+	const limit = 100 << 20
+	for name, tt := range map[string]struct {
+		current, cached int
+		lowered         bool
+	}{
+		"fits":              {50 << 20, 0, true},
+		"heap too large":    {200 << 20, 0, false},
+		"cache not evicted": {200 << 20, 150 << 20, false},
+	} {
+		c := &cgroups{layout: layout{unified: t.TempDir()}}
+		dir := c.dirs("a")[0]
+		err := errors.Join(os.Mkdir(dir, 0o700), c.liftLimit("a"),
+			writeFile(filepath.Join(dir, "memory.current"), strconv.Itoa(tt.current)),
+			writeFile(filepath.Join(dir, "memory.stat"), fmt.Sprintln("inactive_file", tt.cached)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := c.lowerLimit("a", limit); (err == nil) != tt.lowered || c.limitLifted("a") == tt.lowered {
+			t.Errorf("%s: got %v and the limit %d", name, err, c.limitOf("a", "memory.max"))
+		}
+		if high, err := os.ReadFile(filepath.Join(dir, "memory.high")); err == nil && string(high) != "max" {
+			t.Errorf("%s: memory.high is left at %s", name, high)
+		}
+	}
+}
+
+// helpElsewhereUntil runs a helper process, and kills it as soon as done reports true.
+func helpElsewhereUntil(t *testing.T, p place, h help, done func() bool) {
+	t.Helper()
+	h.Config = p.config(t)
+	in, err := json.Marshal(h)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("/proc/self/exe", helperArg)
+	cmd.Stdin = bytes.NewReader(in)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}()
+	await(t, "the helper", done)
+}
