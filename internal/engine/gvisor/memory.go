@@ -56,7 +56,9 @@ type memoryWatch struct {
 	wake   chan struct{} // of capacity 1, written to by who ends the sleep
 	clock  int64         // of the guest's processors, at the last look
 	quiet  int           // looks since it moved
-	gaveUp bool          // nobody has saved the guest: the machine's kernel may end it
+	gaveUp atomic.Bool   // nobody has saved the guest: the machine's kernel may end it
+
+	promised atomic.Int64 // bytes by which system calls in flight grow files in memory
 }
 
 // install puts the watch around the guest's system calls. It begins with the first of them.
@@ -64,6 +66,7 @@ func (w *memoryWatch) install() {
 	w.wake = make(chan struct{}, 1)
 	corrected.WrapNamed(w.refuseProcesses, "clone", "clone3", "fork", "vfork")
 	corrected.WrapNamed(w.notices.addToLog, "syslog")
+	w.guardLargeCalls()
 	corrected.WrapNamed(w.notice)
 }
 
@@ -196,10 +199,10 @@ func (w *memoryWatch) relieve(k *kernel.Kernel) {
 // kernel has no reason to end the sentry and what the guest has on its disk can be saved.
 func (w *memoryWatch) exhausted(k *kernel.Kernel, still standstill) {
 	begin, told := time.Now(), false
-	for w.room(k) < 0 && !w.gaveUp {
+	for w.room(k) < 0 && !w.gaveUp.Load() {
 		still.begin(k)
 		if since := time.Since(begin); since > saveWait {
-			w.gaveUp = true
+			w.gaveUp.Store(true)
 		} else if since > reliefWait && !told { // not only late in giving memory back
 			w.notices.add(k.MonotonicClock().Now().Nanoseconds(), engine.Killed{Exhausted: true, LimitBytes: w.limit})
 			told = true

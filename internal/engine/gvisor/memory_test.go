@@ -38,6 +38,40 @@ func TestOutOfMemoryEndsTheGreedyProcess(t *testing.T) {
 	greedy(e, s2, w2)
 }
 
+// TestOneLargeCallSparesTheGuest has a process ask for far more memory than the cgroup allows in a single system call.
+func TestOneLargeCallSparesTheGuest(t *testing.T) {
+	const killed, noMemory, ok = "signal: killed", "cannot allocate memory", "<nil>"
+	e, s, w := serving(t, newPlace(t), sandbox.Resources{MilliCPU: 2000, MemoryBytes: 48 << 20, DiskBytes: 1 << 30})
+	for _, tt := range []struct{ call, want string }{
+		{"read", killed},
+		{"readv", killed},
+		{"pread", killed},
+		{"short-read", ok},
+		{"write", killed},
+		{"getrandom", killed},
+		{"process_vm_readv", killed},
+		{"io_submit", killed},
+		{"memfd-writev", noMemory},
+		{"memfd-fallocate", noMemory},
+		{"populate", ok},
+		{"map-locked", ok},
+		{"mlock", ok},
+		{"mlockall", ok},
+	} {
+		if got := w.ask(t, "gulp "+tt.call); got != tt.want {
+			t.Fatalf("%s: got %q, want %q", tt.call, got, tt.want)
+		}
+		if tt.want == killed {
+			if k, err := e.Killed(testContext(t), s.ID); err != nil || k.PID <= 1 {
+				t.Fatalf("%s: the engine reports %+v, %v", tt.call, k, err)
+			}
+		}
+		if got := w.ask(t, "spawn"); got != ok {
+			t.Fatalf("the command after %s: %s", tt.call, got)
+		}
+	}
+}
+
 // TestTmpfsHoldsHalfOfTheMemory as on Linux, so that a full one is a full file system and not a lack of memory.
 func TestTmpfsHoldsHalfOfTheMemory(t *testing.T) {
 	t.Run("new", func(t *testing.T) { testTmpfs(t, func(e *Engine) engine.Engine { return e }) })

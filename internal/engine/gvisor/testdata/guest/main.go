@@ -35,6 +35,8 @@ func main() {
 		os.Exit(9)
 	case "serve":
 		serve(arg)
+	case "gulp":
+		fmt.Print(gulp(arg))
 	case "getxattr":
 		getxattr(arg)
 	}
@@ -165,6 +167,12 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(err, string(out))
 	case "files": // directory count
 		return manyFiles(strings.Fields(arg))
+	case "gulp": // another process makes one large system call
+		out, err := exec.Command("/guest", "gulp", arg).CombinedOutput()
+		if err != nil {
+			return err.Error()
+		}
+		return string(out)
 	case "spawn": // a process that exits immediately
 		return fmt.Sprint(exec.Command("/guest", "exit", "0").Run())
 	case "idle": // a process that runs until it is killed
