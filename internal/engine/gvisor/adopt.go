@@ -70,7 +70,7 @@ func (s *starting) adopt(ctx context.Context, p *parked) error {
 	p.boxed.ControlSocketPath = s.e.socket(id)
 	s.boxed, s.proc = p.boxed, p.proc
 	group := limits.MemoryBytes + s.e.cfg.SentryBytes
-	if err := s.e.cgroups.create(id, group, limits.MilliCPU); err != nil {
+	if err := s.e.cgroups.create(id, s.e.groupLimit(limits.MemoryBytes), limits.MilliCPU); err != nil {
 		return err
 	}
 	image, disk, err := s.open()

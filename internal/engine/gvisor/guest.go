@@ -29,6 +29,8 @@ type record struct {
 	StartTicks  uint64    `json:"start_ticks"`
 	StartedAt   time.Time `json:"started_at"`
 	MemoryBytes int64     `json:"memory_bytes"`
+	// GroupBytes is the limit of its cgroup; 0 in records of earlier versions.
+	GroupBytes int64 `json:"group_bytes,omitempty"`
 	// Limits and Hostname are what a checkpoint of the guest says of it.
 	Limits   sandbox.Resources `json:"limits"`
 	Hostname string            `json:"hostname"`

@@ -2,6 +2,7 @@ package gvisor
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -238,7 +239,9 @@ func (e *Engine) tryLimit(ctx context.Context, g *guest) error {
 }
 
 // groupBytes returns the regular limit of a guest's cgroup.
-func (e *Engine) groupBytes(g *guest) int64 { return g.rec.MemoryBytes + e.cfg.SentryBytes }
+func (e *Engine) groupBytes(g *guest) int64 {
+	return cmp.Or(g.rec.GroupBytes, g.rec.MemoryBytes+e.cfg.SentryBytes)
+}
 
 // servesOtherCalls reports whether a sentry has a control connection besides the one that requested its stacks. Connections are
 // accepted in order, so this also detects a save that has been sent but has not started.

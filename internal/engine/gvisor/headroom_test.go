@@ -40,7 +40,7 @@ func newCrowded(t *testing.T) crowded {
 	c := crowded{place: newPlace(t), wire: newWire(t)}
 	files, memory := *manyFiles, int64(512<<20)
 	if files == 0 {
-		files, memory, c.sentryBytes = 12000, 40<<20, 40<<20
+		files, memory, c.sentryBytes = 12000, 20<<20, 40<<20
 	}
 	c.e, c.spec = c.open(t), c.place.spec(t, "serve", ":"+strconv.Itoa(guestPort))
 	c.spec.NetNS, c.spec.Limits.MemoryBytes = c.wire.path, memory

@@ -73,7 +73,10 @@ func (w *memoryWatch) install() {
 // notice wakes the watch when a system call returns, which is how whatever has waited begins to run.
 func (w *memoryWatch) notice(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		w.begun.Do(func() { go w.run(t.Kernel()) })
+		w.begun.Do(func() {
+			w.limitFiles(t)
+			go w.run(t.Kernel())
+		})
 		result, control, err := call(t, n, args)
 		if w.asleep.Load() && w.asleep.CompareAndSwap(true, false) {
 			w.wake <- struct{}{}
@@ -103,9 +106,11 @@ func (w *memoryWatch) groupShort(part int64, force bool) bool {
 	return w.groupRoom(part) < 0
 }
 
-// groupRoom returns how much the cgroup can grow until only 1/part of its spare memory is left.
+// groupRoom returns how much the cgroup can grow until only 1/part of its spare memory is left. The sentry's heap does
+// not count as far as the allowance for files covers it.
 func (w *memoryWatch) groupRoom(part int64) int64 {
-	return w.group.left() - w.group.spare(w.limit)/part
+	covered := min(max(heapRetained()-baseHeap, 0), fileAllowance(w.limit))
+	return w.group.left() + covered - w.group.spare(w.limit)/part
 }
 
 // makesThread reports whether a call of the clone family makes a thread, or cannot succeed.

@@ -12,9 +12,9 @@ import (
 // groupMemory is the sentry's view of its control group: what all of the guest's processes on the machine use. The files are open,
 // since nobody may walk to them.
 type groupMemory struct {
-	limit int64
-	usage int // descriptor of memory.current, or memory.usage_in_bytes on version 1
-	stat  int // of memory.stat
+	limit int64 // without the allowance for files
+	usage int   // descriptor of memory.current, or memory.usage_in_bytes on version 1
+	stat  int   // of memory.stat
 }
 
 // spare is what the group grants beyond the guest's own memory.

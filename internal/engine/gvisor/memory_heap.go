@@ -46,3 +46,10 @@ func heapRetained() int64 {
 	metrics.Read(s)
 	return int64(s[0].Value.Uint64() - s[1].Value.Uint64()) //nolint:gosec // no host has 2^63 bytes
 }
+
+// heapObjects returns the size of all objects in the heap, including garbage that has not been collected.
+func heapObjects() int64 {
+	s := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(s)
+	return int64(s[0].Value.Uint64()) //nolint:gosec // no host has 2^63 bytes
+}

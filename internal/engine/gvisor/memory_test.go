@@ -72,6 +72,38 @@ func TestOneLargeCallSparesTheGuest(t *testing.T) {
 	}
 }
 
+// TestFileLimit fills the disk's inodes, and then the sentry's heap with metadata that needs few inodes.
+func TestFileLimit(t *testing.T) {
+	const full, ok = "no space left on device", "<nil>"
+	p, memory := newPlace(t), int64(512<<20)
+	if *manyFiles == 0 {
+		p.sentryBytes, memory = 48<<20, 16<<20
+	}
+	_, _, w := serving(t, p, sandbox.Resources{MilliCPU: 2000, MemoryBytes: memory, DiskBytes: 64 << 20})
+	want := func(command, answer string) {
+		t.Helper()
+		if got := w.ask(t, command); !strings.HasSuffix(got, answer) {
+			t.Fatalf("%s: got %q, want %q", command, got, answer)
+		}
+	}
+	want("put /etc/new text", ok) // copies /etc up from the image
+	want("files /n "+strconv.FormatInt(2*maxFiles(memory), 10), full)
+	want("inodes /", strconv.FormatInt(maxFiles(memory), 10)+" 0")
+	want("spawn", ok)
+	want("rm /etc/gone", ok) // needs a whiteout
+	want("rmall /n/0", ok)
+	want("put /again text", ok)
+
+	want("attributes /a", full)
+	want("spawn", ok)
+	want("put /again other text", ok)
+	want("rmall /a", ok)
+	await(t, "space for a file", func() bool { return w.ask(t, "put /last text") == ok })
+	if log := w.ask(t, "dmesg"); strings.Contains(log, "Out of memory") {
+		t.Errorf("a process was killed: %s", log)
+	}
+}
+
 // TestTmpfsHoldsHalfOfTheMemory as on Linux, so that a full one is a full file system and not a lack of memory.
 func TestTmpfsHoldsHalfOfTheMemory(t *testing.T) {
 	t.Run("new", func(t *testing.T) { testTmpfs(t, func(e *Engine) engine.Engine { return e }) })

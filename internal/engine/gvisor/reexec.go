@@ -39,7 +39,7 @@ const (
 type boot struct {
 	CPUs        int64 `json:"cpus"`
 	MemoryBytes int64 `json:"memory_bytes"`
-	// GroupBytes is the limit of the guest's control group.
+	// GroupBytes is the limit of the guest's cgroup, without the allowance for files.
 	GroupBytes int64 `json:"group_bytes"`
 }
 
@@ -62,6 +62,7 @@ func Maybe() {
 	registerSeccomp()
 	corrected.Install()
 	mounts.Install()
+	watching.guardMetadata() // after mounts.Install, which replaces open
 	start.first = tuning.Install()
 	cli.Run(nil, map[util.SubCommand]string{start: ""}, nil)
 }

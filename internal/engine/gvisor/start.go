@@ -234,7 +234,7 @@ func (s *starting) make(ctx context.Context, image, disk *os.File, others map[in
 	if s.parked {
 		weight = 0 // whoever is waited for goes first
 	}
-	if err := s.e.cgroups.create(id, group, weight); err != nil {
+	if err := s.e.cgroups.create(id, s.e.groupLimit(limits.MemoryBytes), weight); err != nil {
 		return fmt.Errorf("start sentry %s: %w", id, err)
 	}
 	dir, tasks, err := s.e.cgroups.entrance(id)
@@ -359,6 +359,7 @@ func (s *starting) settle() (*guest, error) {
 	g := &guest{id: id, bundle: s.bundle, proc: s.proc, diskFD: -1, rec: record{
 		PID: s.proc.PID, StartTicks: s.proc.Start, StartedAt: time.Now(), MemoryBytes: s.spec.Limits.MemoryBytes,
 		Device: s.disk.Dev, Inode: s.disk.Ino, Limits: s.spec.Limits, Hostname: s.oci.Hostname,
+		GroupBytes: s.e.groupLimit(s.spec.Limits.MemoryBytes),
 	}}
 	if err := writeRecord(s.bundle, g.rec); err != nil {
 		return nil, fmt.Errorf("start guest %s: %w", id, err)

@@ -37,7 +37,7 @@ const (
 	// TestEngine and TestRestoredLimits, which would take the machine a minute. The pattern with a slash is last, since no
 	// pattern after one applies to whole tests.
 	testTag  = "cgroup2"
-	leaveOut = "^TestFilterVersion$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestProgramIsNeverHidden$|^TestMount|BetweenGuests$|^TestLocksOverPause$|/^shared$"
+	leaveOut = "^TestFilterVersion$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestFileLimit$|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestProgramIsNeverHidden$|^TestMount|BetweenGuests$|^TestLocksOverPause$|/^shared$"
 	// With parked sentries, the engine's suite runs where their control groups are made, changed, read or removed in another way.
 	parked = "^TestEngineParked$/^(Lifecycle|BrokenSpec|RestartAdopts|RestartFindsRemains|CancelledStartLeavesNothing|Stats|SaveMemory)$"
 )

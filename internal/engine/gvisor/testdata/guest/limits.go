@@ -101,3 +101,25 @@ func readAsync(fd int, buf []byte) error {
 }
 
 var pinned any
+
+// inodes returns the total and the free inodes of a file system, as df -i does.
+func inodes(path string) string {
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(path, &st); err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(st.Files, st.Ffree)
+}
+
+// manyAttributes creates files with large extended attributes in a new directory until that fails.
+func manyAttributes(dir string) error {
+	err := syscall.Mkdir(dir, 0o755)
+	value := make([]byte, 60<<10)
+	for i := 0; err == nil; i++ {
+		path := fmt.Sprint(dir, "/", i)
+		if err = syscall.Mknod(path, syscall.S_IFREG|0o644, 0); err == nil {
+			err = syscall.Setxattr(path, "user.large", value, 0)
+		}
+	}
+	return err
+}

@@ -173,6 +173,10 @@ func answer(cmd, arg string) string {
 			return err.Error()
 		}
 		return string(out)
+	case "inodes":
+		return inodes(arg)
+	case "attributes": // directory
+		return fmt.Sprint(manyAttributes(arg))
 	case "spawn": // a process that exits immediately
 		return fmt.Sprint(exec.Command("/guest", "exit", "0").Run())
 	case "idle": // a process that runs until it is killed

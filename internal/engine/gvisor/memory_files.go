@@ -1,0 +1,154 @@
+package gvisor
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"unsafe"
+
+	"gvisor.dev/gvisor/pkg/abi/linux"
+	"gvisor.dev/gvisor/pkg/atomicbitops"
+	"gvisor.dev/gvisor/pkg/errors/linuxerr"
+	"gvisor.dev/gvisor/pkg/fspath"
+	"gvisor.dev/gvisor/pkg/sentry/arch"
+	"gvisor.dev/gvisor/pkg/sentry/fsimpl/overlay"
+	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
+	"gvisor.dev/gvisor/pkg/sentry/vfs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/corrected"
+)
+
+// The contents of a guest's files are on disk, but their names and inodes are in the sentry's heap, and killing a process does
+// not free them. They therefore have an allowance of their own, on top of the guest's memory, and a limit that keeps them within it.
+
+const (
+	// filesPerMiB is how many inodes a guest's disk holds for each MiB of the guest's memory.
+	filesPerMiB = 640
+	// bytesPerFile is the heap allowed for each. Measured: 2.4 to 2.7 KiB.
+	bytesPerFile = 3 << 10
+	// metadataPart of the cgroup's spare memory may be heap beyond that allowance before new metadata is rejected.
+	metadataPart = 4
+)
+
+// maxFiles returns the number of inodes on the disk of a guest with so many bytes of memory.
+func maxFiles(memory int64) int64 { return max(memory>>20, 1) * filesPerMiB }
+
+// fileAllowance returns how many bytes of the sentry's heap do not count against such a guest.
+func fileAllowance(memory int64) int64 { return maxFiles(memory) * bytesPerFile }
+
+// groupLimit returns the memory limit of such a guest's cgroup.
+func (e *Engine) groupLimit(memory int64) int64 {
+	return memory + e.cfg.SentryBytes + fileAllowance(memory)
+}
+
+// limitFiles sets the inode limit of the guest's disk. gVisor has no option for it, and checkpoints of earlier versions have no
+// limit. A disk that is already above the limit keeps its files.
+//
+// Preconditions: no task is in a system call.
+func (w *memoryWatch) limitFiles(t *kernel.Task) {
+	for _, fs := range t.Kernel().VFS().GetFilesystems() {
+		if upper, ok := diskOf(fs); ok {
+			if err := limitInodes(t, upper, uint64(maxFiles(w.limit))); err != nil { //nolint:gosec // positive
+				fmt.Fprintln(os.Stderr, "sentry: limit the number of files:", err) // refuseMetadata still applies
+			}
+		}
+		fs.DecRef(t)
+	}
+}
+
+// diskOf returns the upper layer of fs, if that is the guest's root.
+func diskOf(fs *vfs.Filesystem) (vfs.VirtualDentry, bool) {
+	opts := privateField[overlay.FilesystemOptions](fs.Impl(), "opts")
+	if opts == nil || !opts.UpperRoot.Ok() {
+		return vfs.VirtualDentry{}, false
+	}
+	file := tmpfs.MemoryFileOf(opts.UpperRoot.Mount().Filesystem())
+	return opts.UpperRoot, file != nil && file.ResourceID().Ok()
+}
+
+func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
+	fs := upper.Mount().Filesystem().Impl()
+	limit, used := privateField[uint64](fs, "maxInodes"), privateField[atomicbitops.Uint64](fs, "inodesUsed")
+	if limit == nil || used == nil {
+		return errors.New("gVisor's tmpfs has other fields")
+	}
+	if *limit == 0 {
+		// The overlay panics if it cannot create a whiteout. All whiteouts share one inode that is never freed, so create it now.
+		files, root := t.Kernel().VFS(), auth.NewRootCredentials(t.Kernel().RootUserNamespace())
+		path := &vfs.PathOperation{Root: upper, Start: upper, Path: fspath.Parse(".cloister-whiteout")}
+		if err := overlay.CreateWhiteout(t, files, root, path); err != nil {
+			return fmt.Errorf("create a whiteout: %w", err)
+		}
+		if err := files.UnlinkAt(t, root, path); err != nil {
+			return fmt.Errorf("remove the whiteout: %w", err)
+		}
+	}
+	*limit = max(most, used.Load())
+	return nil
+}
+
+// privateField returns an unexported field of the struct that of points to, or nil if it has no such field of type T.
+func privateField[T any](of any, name string) *T {
+	v := reflect.Indirect(reflect.ValueOf(of))
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+	if v = v.FieldByName(name); !v.CanAddr() || v.Type() != reflect.TypeFor[T]() {
+		return nil
+	}
+	return (*T)(unsafe.Pointer(v.UnsafeAddr())) //nolint:gosec // the type was checked
+}
+
+// guardMetadata wraps the system calls that add metadata. Hard links, extended attributes, long names and the guest's own tmpfs
+// mounts use the heap without counting toward the inode limit.
+func (w *memoryWatch) guardMetadata() {
+	corrected.WrapNamed(w.refuseMetadata, "link", "linkat", "symlink", "symlinkat", "mkdir", "mkdirat", "mknod", "mknodat",
+		"rename", "renameat", "renameat2", "creat", "setxattr", "lsetxattr", "fsetxattr")
+	corrected.WrapNamed(w.refuseCreation(1), "open")
+	corrected.WrapNamed(w.refuseCreation(2), "openat")
+}
+
+// refuseMetadata fails a call with ENOSPC when the allowance is used up.
+func (w *memoryWatch) refuseMetadata(call kernel.SyscallFn) kernel.SyscallFn {
+	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		if w.metadataFull() {
+			return 0, nil, linuxerr.ENOSPC
+		}
+		return call(t, n, args)
+	}
+}
+
+// refuseCreation does the same for an open that would create a file. The argument at the given index holds the flags.
+func (w *memoryWatch) refuseCreation(flags int) func(kernel.SyscallFn) kernel.SyscallFn {
+	return func(call kernel.SyscallFn) kernel.SyscallFn {
+		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+			if args[flags].Value&linux.O_CREAT == 0 || !w.metadataFull() {
+				return call(t, n, args)
+			}
+			if args[flags].Value&linux.O_EXCL != 0 {
+				return 0, nil, linuxerr.ENOSPC
+			}
+			args[flags].Value &^= linux.O_CREAT
+			fd, control, err := call(t, n, args)
+			if linuxerr.Equals(linuxerr.ENOENT, err) {
+				err = linuxerr.ENOSPC
+			}
+			return fd, control, err
+		}
+	}
+}
+
+// metadataFull reports whether the sentry's live heap has used up the allowance.
+func (w *memoryWatch) metadataFull() bool {
+	const overheadPart = 16 // of the allowance, for what the Go runtime needs beside the objects
+	allowance := fileAllowance(w.limit)
+	limit := allowance - allowance/overheadPart + w.group.spare(w.limit)/metadataPart
+	if heapObjects() < limit {
+		return false
+	}
+	w.heap.release(false)
+	return heapObjects() >= limit
+}
