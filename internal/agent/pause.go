@@ -176,8 +176,8 @@ func (sv *saver) pauseAtEnd(ctx context.Context, in *instance) error {
 	return nil // it was paused, has ended, or is tried again
 }
 
-// pauseOrEnd pauses a sandbox whose time is up. When that cannot be done, again and again, the sandbox is ended, which is no
-// error.
+// pauseOrEnd pauses a sandbox whose time is up. If that fails repeatedly, it saves the files alone. If that fails too, the
+// sandbox is deleted, which is not an error.
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) pauseOrEnd(ctx context.Context, in *instance) error {
@@ -188,6 +188,12 @@ func (sv *saver) pauseOrEnd(ctx context.Context, in *instance) error {
 	}
 	if tries := in.pauseFailed(now()); tries < maxAutoPauses && !errors.Is(err, sandbox.ErrUnsupported) {
 		return err
+	}
+	if r.AutoPauseKind != sandbox.CheckpointFiles { // saving the files alone needs far less memory, disk and time
+		reason := fmt.Sprintf("%s; only its files were saved: %.*s", endReason(&r), maxReasonBytes, err.Error())
+		if sv.pause(ctx, in, sandbox.CheckpointFiles, reason) == nil || in.record().State != sandbox.StateRunning {
+			return nil
+		}
 	}
 	return sv.guests.end(ctx, in, timedOut(fmt.Sprintf("%s, and it could not be paused: %.*s", endReason(&r), maxReasonBytes, err.Error())))
 }

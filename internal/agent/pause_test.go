@@ -183,6 +183,25 @@ func TestPauseThatFails(t *testing.T) {
 	})
 }
 
+// TestAutoPauseFallsBackToFiles has every save with memory fail, as on a node that is short of memory.
+func TestAutoPauseFallsBackToFiles(t *testing.T) {
+	bubble(t, func(m *machine) {
+		n := m.boot()
+		id := n.create(func(r *agentv1.CreateRequest) { r.AutoPause, r.Timeout = true, durationpb.New(time.Minute) })
+		m.host.OnSave(func(_ sandbox.ID, spec engine.SaveSpec) error {
+			if spec.Kind == engine.SaveMemory {
+				return sandbox.Unavailablef("the node lacks memory")
+			}
+			return nil
+		})
+		pass(2 * time.Minute)
+		if got := n.state(id); !strings.HasPrefix(got, "paused: timeout; only its files were saved: ") || !strings.Contains(got, "lacks memory") {
+			m.t.Errorf("after its timeout: %s", got)
+		}
+		n.verify()
+	})
+}
+
 func TestAutoPause(t *testing.T) {
 	bubble(t, func(m *machine) {
 		t := m.t
