@@ -46,6 +46,9 @@ func (e *edge) admit(op *operation) (context.Context, error) {
 	if name := op.key.User.Name; err == nil && name != "" {
 		ctx = sandbox.OnBehalf(ctx, name)
 	}
+	if err == nil && !op.reads() {
+		ctx = sandbox.WithIssuer(ctx, op.issuer())
+	}
 	if err == nil && sandbox.ScopeOf(ctx).One() {
 		op.project = sandbox.ScopeOf(ctx).Project()
 	}
@@ -53,6 +56,14 @@ func (e *edge) admit(op *operation) (context.Context, error) {
 		err = e.consult(ctx, op)
 	}
 	return ctx, err
+}
+
+// issuer identifies the caller in the records of the access that the operation grants.
+func (op *operation) issuer() sandbox.Issuer {
+	if op.key.Session {
+		return sandbox.Issuer{Keys: op.caller.MadeBy, Session: op.key.ID, User: op.key.User.ID}
+	}
+	return sandbox.Issuer{Keys: op.caller.Line(), User: op.key.User.ID}
 }
 
 // teamHeader names the project of who has signed in, as clients of E2B do.
@@ -140,6 +151,7 @@ func (op *operation) identify(key member.Key) error {
 		} else {
 			op.may &= access.OfUser(&u, key.Project)
 		}
+		key.MadeBy = u.Lineage(key.Project, key.MadeBy)
 	}
 	op.caller = exchange.Caller{KeyID: key.ID, Role: onMachines(key.Role, op.may), MadeBy: key.MadeBy, User: key.User, ExpiresAt: key.ExpiresAt, Session: key.Session, Rights: op}
 	return nil

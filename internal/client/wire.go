@@ -201,6 +201,20 @@ type Descent struct {
 	Keys    []Key           `json:"keys"`
 	Tokens  []Token         `json:"tokens"`
 	Members []ClusterMember `json:"members"`
+	// Access is all other access that the key or its descendants granted.
+	Access []IssuedAccess `json:"access,omitempty"`
+}
+
+// IssuedAccess is access that a key granted, other than a key or a join token.
+type IssuedAccess struct {
+	// Kind is user, invitation, password, role, grant, vm_credential, webhook or workshop_links.
+	Kind string `json:"kind"`
+	// Name is the user, VM, webhook or workshop.
+	Name string `json:"name"`
+	// Detail is the role, grant, credential name or webhook URL.
+	Detail string `json:"detail,omitempty"`
+	// Project is empty for access to the cluster as a whole.
+	Project string `json:"project,omitempty"`
 }
 
 // KeyDetails answers GET /v1/keys/{id}. A key that was revoked has an id alone.

@@ -203,6 +203,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.Members.UseNodes(s.Nodes)
+	s.Members.UseAccessSources(s.People.Issued, s.VMs.Issued, s.Webhooks.Issued, s.Workshops.Issued)
 	return s, nil
 }
 

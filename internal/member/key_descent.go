@@ -10,15 +10,16 @@ import (
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
-// Descent is what a key made, and what came of that: keys, join tokens, and the machines that these let in.
+// Descent is what a key made, and what came of that: keys, join tokens, the machines that these let in, and all other access.
 type Descent struct {
 	Keys    []Key
 	Tokens  []Token
 	Members []ClusterMember
+	Access  []sandbox.Issued
 }
 
 // empty reports whether nothing came of a key.
-func (d Descent) empty() bool { return len(d.Keys)+len(d.Tokens)+len(d.Members) == 0 }
+func (d Descent) empty() bool { return len(d.Keys)+len(d.Tokens)+len(d.Members)+len(d.Access) == 0 }
 
 // living leaves out join tokens that let nobody in any more.
 func (d Descent) living() Descent {
@@ -52,7 +53,8 @@ func (ms *Members) GetKey(ctx context.Context, id string) (Key, Descent, error) 
 func (ms *Members) descentOf(ctx context.Context, id string) (Descent, error) {
 	if !sandbox.ScopeOf(ctx).Rules() {
 		keys, err := ms.ListKeys(ctx)
-		return Descent{Keys: madeBy(keys, id)}, err
+		keys = madeBy(keys, id)
+		return Descent{Keys: keys, Access: ms.issuedByKey(ctx, id, keys)}, err
 	}
 	keys, err := ms.ListKeys(sandbox.InCluster(ctx))
 	if err != nil {
@@ -66,8 +68,10 @@ func (ms *Members) descentOf(ctx context.Context, id string) (Descent, error) {
 	if err != nil {
 		return Descent{}, err
 	}
+	keys = madeBy(keys, id)
 	return Descent{
-		Keys:    madeBy(keys, id),
+		Keys:    keys,
+		Access:  ms.issuedByKey(sandbox.InCluster(ctx), id, keys),
 		Tokens:  slices.DeleteFunc(tokens, func(t Token) bool { return !slices.Contains(t.MadeBy, id) }),
 		Members: slices.DeleteFunc(members, func(m ClusterMember) bool { return !slices.Contains(m.MadeBy, id) }),
 	}, nil
@@ -80,7 +84,7 @@ func madeBy(keys []Key, id string) []Key {
 // endRounds bounds how often what a key made is looked for anew: it may be making more until it is revoked.
 const endRounds = 5
 
-// EndKey revokes a key and everything that came of it: keys and join tokens are worthless, and machines are out of the cluster with the
+// EndKey revokes a key and everything that came of it: keys, join tokens and other access are revoked, and machines are out of the cluster with the
 // sandboxes that they run. It returns what ended, also along with an error, and can be repeated.
 // Errors: ErrNotFound; ErrConflict where no administrator's key would be left.
 func (ms *Members) EndKey(ctx context.Context, id string) (Descent, error) {
@@ -127,7 +131,7 @@ func (ms *Members) checkOthers(ctx context.Context, id string, descent []Key) er
 	return sandbox.Conflictf("no administrator's key would be left: make one first, as root on the server: `cloister key create NAME --role admin`")
 }
 
-// end ends all of d and adds it to ended. Of machines it goes on where one fails.
+// end ends all of d and adds it to ended. It continues if revoking other access or removing a machine fails.
 func (ms *Members) end(ctx context.Context, d Descent, ended *Descent) error {
 	ctx = sandbox.InCluster(ctx) // machines have the sandboxes of every project
 	for _, k := range d.Keys {
@@ -143,6 +147,13 @@ func (ms *Members) end(ctx context.Context, d Descent, ended *Descent) error {
 		ended.Tokens = append(ended.Tokens, t)
 	}
 	var errs []error
+	for _, one := range d.Access {
+		if err := withdraw(ctx, &one, false); err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		ended.Access = append(ended.Access, one)
+	}
 	for _, m := range d.Members {
 		if err := ms.takeAway(ctx, m); err != nil {
 			errs = append(errs, fmt.Errorf("take %s %s out of the cluster: %w", m.Role, m.Name, err))

@@ -29,6 +29,7 @@ type Members struct {
 	presence *presence.Presence
 	keys     KeyRecords
 	joining  *joining
+	sources  []AccessSource
 }
 
 // New returns the members of a cluster.

@@ -28,7 +28,7 @@ func (ms *Members) RevokeKeyOf(ctx context.Context, u sandbox.UserRef, id string
 }
 
 // EndUser ends what a user's keys left behind who may not rule the cluster any more: the join tokens that they made, which would let machines in.
-// Where the user is gone, it revokes the keys too, which open nothing already. It goes on where something fails.
+// It also withdraws the access that the user may still hold: see withdrawHeld. Where the user is gone, it revokes the keys too, which open nothing already. It goes on where something fails.
 func (ms *Members) EndUser(ctx context.Context, u sandbox.UserRef, gone bool) error {
 	ctx = sandbox.InCluster(ctx)
 	keys, err := ms.keys.Keys(ctx)
@@ -36,11 +36,8 @@ func (ms *Members) EndUser(ctx context.Context, u sandbox.UserRef, gone bool) er
 		return err
 	}
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return k.User != u })
-	if len(keys) == 0 {
-		return nil
-	}
 	tokens, err := ms.ListTokens(ctx)
-	errs := []error{err}
+	errs := []error{err, ms.withdrawHeld(ctx, u, keys, gone)}
 	for _, t := range (Descent{Tokens: tokens}).living().Tokens {
 		if slices.ContainsFunc(keys, func(k Key) bool { return len(t.MadeBy) > 0 && t.MadeBy[len(t.MadeBy)-1] == k.ID }) {
 			errs = append(errs, ms.RevokeToken(ctx, t.ID))

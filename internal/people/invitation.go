@@ -40,9 +40,9 @@ func openFor(asked time.Duration) (time.Duration, error) {
 }
 
 // invite puts a new invitation in place of an earlier one.
-func invite(u *sandbox.User, life time.Duration) Invitation {
+func invite(ctx context.Context, u *sandbox.User, life time.Duration) Invitation {
 	open := Invitation{Secret: rand.Text(), ExpiresAt: time.Now().Add(life).UTC()}
-	u.Invitation = &sandbox.Invitation{Hash: hashOf(open.Secret), ExpiresAt: open.ExpiresAt}
+	u.Invitation = &sandbox.Invitation{Hash: hashOf(open.Secret), ExpiresAt: open.ExpiresAt, IssuedBy: sandbox.IssuerOf(ctx)}
 	return open
 }
 
@@ -62,7 +62,7 @@ func (ps *People) Invite(ctx context.Context, name string, life time.Duration) (
 		return sandbox.User{}, Invitation{}, err
 	}
 	var open Invitation
-	u, err := ps.update(ctx, strings.ToLower(name), func(u *sandbox.User) error { open = invite(u, life); return nil })
+	u, err := ps.update(ctx, strings.ToLower(name), func(u *sandbox.User) error { open = invite(ctx, u, life); return nil })
 	if err != nil {
 		return sandbox.User{}, Invitation{}, err
 	}
@@ -105,7 +105,7 @@ func (ps *People) setPassword(ctx context.Context, name, secret, password string
 		if !invited(u, secret) { // somebody used it meanwhile
 			return errInvitation()
 		}
-		u.PasswordHash, u.Invitation = hash, nil
+		u.PasswordHash, u.PasswordBy, u.Invitation = hash, u.Invitation.IssuedBy, nil
 		return nil
 	})
 	if err != nil {

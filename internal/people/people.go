@@ -165,7 +165,8 @@ func (ps *People) Create(ctx context.Context, req Request) (sandbox.User, Invita
 	if err != nil {
 		return sandbox.User{}, Invitation{}, err
 	}
-	open := invite(&u, life)
+	u.CreatedBy = sandbox.IssuerOf(ctx)
+	open := invite(ctx, &u, life)
 	if err := ps.records.CreateUser(ctx, u); err != nil {
 		return sandbox.User{}, Invitation{}, err
 	}
@@ -198,15 +199,16 @@ func newUser(req Request) (sandbox.User, error) {
 	return u, nil
 }
 
-// update changes a user's record, and keeps in which order the user came into projects.
+// update changes a user's record. It records the order in which the user entered projects, and who gave new roles and grants.
 func (ps *People) update(ctx context.Context, name string, change func(*sandbox.User) error) (sandbox.User, error) {
 	return ps.records.UpdateUser(ctx, name, func(u *sandbox.User) error {
 		u.Order = u.Entered() // before there is another one
+		before := rightsOf(u)
 		if err := change(u); err != nil {
 			return err
 		}
 		u.Order = u.Entered()
-		return nil
+		return recordGiven(u, before, sandbox.IssuerOf(ctx))
 	})
 }
 

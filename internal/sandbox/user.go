@@ -81,6 +81,11 @@ type User struct {
 	// SecondFactor is nil for users without one.
 	SecondFactor *SecondFactor `json:"second_factor,omitempty"`
 	CreatedAt    time.Time     `json:"created_at"`
+	// CreatedBy is who created the user, and PasswordBy who issued the invitation that was last used to set the password.
+	CreatedBy  Issuer `json:"created_by,omitzero"`
+	PasswordBy Issuer `json:"password_by,omitzero"`
+	// Given lists the current roles and grants that a key or session gave.
+	Given []GivenRight `json:"given,omitempty"`
 }
 
 // Home returns the project that the user acts in where none is named: the one in which the user has had a role for longest, so that nobody who gives
@@ -119,6 +124,7 @@ type SecondFactor struct {
 type Invitation struct {
 	Hash      string    `json:"hash"`
 	ExpiresAt time.Time `json:"expires_at"`
+	IssuedBy  Issuer    `json:"issued_by,omitzero"`
 }
 
 // userForm has what names of users are made of: they stand in addresses, and in what people type.

@@ -14,6 +14,8 @@ type VMCredential struct {
 	ExpiresAt time.Time `json:"expires_at"`
 	// CreatedBy is the id of the key that made it; empty for root on the server.
 	CreatedBy string `json:"created_by,omitempty"`
+	// IssuedBy is nil in records of version 0.2.
+	IssuedBy *Issuer `json:"issued_by,omitempty"`
 }
 
 const vmCredentialForm pattern = `^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$` //nolint:gosec // the form of their names

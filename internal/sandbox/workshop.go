@@ -31,6 +31,8 @@ type Workshop struct {
 	Instructions string `json:"instructions,omitempty"`
 	// Link is the hash of what lets everybody in who has it; empty where the participants are named.
 	Link string `json:"link,omitempty"`
+	// LinkBy is who issued Link; nil in records of version 0.2.
+	LinkBy *Issuer `json:"link_by,omitempty"`
 	// Warned and Stopped mean that this was done for the deadline.
 	Warned       bool          `json:"warned,omitempty"`
 	Stopped      bool          `json:"stopped,omitempty"`
@@ -48,6 +50,8 @@ type Participant struct {
 	Mail string `json:"mail,omitempty"`
 	// Token is the hash of what opens the place.
 	Token string `json:"token"`
+	// TokenBy is who issued Token, or the link that the participant joined with; nil in records of version 0.2.
+	TokenBy *Issuer `json:"token_by,omitempty"`
 	// Machine is the id of the participant's, once there was one.
 	Machine  string    `json:"machine,omitempty"`
 	JoinedAt time.Time `json:"joined_at,omitzero"`

@@ -66,7 +66,7 @@ func (vs *VMs) CreateCredential(ctx context.Context, ref, name string, life time
 	}
 	now := time.Now().UTC()
 	secret = string(v.ID) + "_" + strings.ToLower(rand.Text())
-	c = sandbox.VMCredential{Name: name, Hash: hashOf(secret), CreatedAt: now, ExpiresAt: now.Add(life), CreatedBy: by}
+	c = sandbox.VMCredential{Name: name, Hash: hashOf(secret), CreatedAt: now, ExpiresAt: now.Add(life), CreatedBy: by, IssuedBy: new(sandbox.IssuerOf(ctx))}
 	_, err = vs.cfg.Records.UpdateVM(ctx, v, func(v *sandbox.VM) error {
 		good := slices.DeleteFunc(slices.Clone(v.Credentials), func(old sandbox.VMCredential) bool { return !now.Before(old.ExpiresAt) })
 		if slices.ContainsFunc(good, func(old sandbox.VMCredential) bool { return old.Name == name }) {
@@ -116,6 +116,22 @@ func (vs *VMs) RevokeCredential(ctx context.Context, ref, name string) error {
 		vs.noteCredential(ctx, "vm_credential_revoked", &v, name, "has no credential %s any more")
 	}
 	return err
+}
+
+// Issued returns the unexpired credentials of the issuers that match.
+func (vs *VMs) Issued(ctx context.Context, match func(sandbox.Issuer) bool) []sandbox.Issued {
+	var out []sandbox.Issued
+	for _, v := range vs.List(ctx) {
+		for _, c := range v.Credentials {
+			if time.Now().Before(c.ExpiresAt) && match(c.IssuedBy.OrKey(c.CreatedBy)) {
+				out = append(out, sandbox.Issued{
+					Kind: sandbox.IssuedVMCredential, Name: v.Name, Detail: c.Name, Project: &v.Project,
+					Revoke: func(ctx context.Context) error { return vs.RevokeCredential(ctx, string(v.ID), c.Name) },
+				})
+			}
+		}
+	}
+	return out
 }
 
 // Opened returns what a credential opens. It reads memory only. Errors: ErrDenied for one that is not good, or not any more.

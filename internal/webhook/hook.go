@@ -32,6 +32,8 @@ type Hook struct {
 	Anywhere  bool      `json:"anywhere,omitempty"`
 	Off       bool      `json:"off,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
+	// IssuedBy is who last set the URL.
+	IssuedBy sandbox.Issuer `json:"issued_by,omitzero"`
 }
 
 // Config is what Hooks are made of.
@@ -75,6 +77,8 @@ type Change struct {
 	Enabled *bool
 	// Anywhere says that whoever asks rules the cluster.
 	Anywhere bool
+
+	issuer sandbox.Issuer
 }
 
 func (c Change) apply(h *Hook) error {
@@ -83,7 +87,7 @@ func (c Change) apply(h *Hook) error {
 		if err != nil {
 			return err
 		}
-		h.URL, h.Anywhere = to, c.Anywhere
+		h.URL, h.Anywhere, h.IssuedBy = to, c.Anywhere, c.issuer
 	}
 	if c.Events != nil {
 		kinds, err := checkEvents(*c.Events, h.Project)
@@ -108,6 +112,7 @@ func (hs *Hooks) Create(ctx context.Context, c Change) (Hook, error) {
 	if c.URL == nil {
 		return Hook{}, sandbox.Invalidf("url is missing")
 	}
+	c.issuer = sandbox.IssuerOf(ctx)
 	if err := errors.Join(c.apply(&h), hs.checkReach(ctx, c)); err != nil {
 		return Hook{}, err
 	}
@@ -265,6 +270,7 @@ func (hs *Hooks) Update(ctx context.Context, id string, c Change) (Sent, error) 
 	if hs.all[s.hook().ID] != s {
 		return Sent{}, sandbox.NotFoundf("webhook %.80q does not exist", id)
 	}
+	c.issuer = sandbox.IssuerOf(ctx)
 	if err := s.change(c); err != nil {
 		return Sent{}, err
 	}
@@ -281,6 +287,24 @@ func (hs *Hooks) Remove(ctx context.Context, id string) error {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	return hs.drop(s)
+}
+
+// Issued returns the hooks whose URL was set by an issuer that matches.
+func (hs *Hooks) Issued(ctx context.Context, match func(sandbox.Issuer) bool) []sandbox.Issued {
+	var out []sandbox.Issued
+	for _, s := range hs.List(ctx) {
+		if h := s.Hook; match(h.IssuedBy) {
+			out = append(out, sandbox.Issued{
+				Kind: sandbox.IssuedWebhook, Name: h.ID, Detail: h.URL, Project: &h.Project,
+				Revoke: func(ctx context.Context) error { return hs.Remove(ctx, h.ID) },
+				Suspend: func(ctx context.Context) error {
+					_, err := hs.Update(ctx, h.ID, Change{Enabled: new(false)})
+					return err
+				},
+			})
+		}
+	}
+	return out
 }
 
 // Forget removes the hooks of a project that is gone.

@@ -98,7 +98,7 @@ func (ws *Workshops) Invite(ctx context.Context, ref string, people []Person) ([
 			if slices.ContainsFunc(w.Participants, func(there sandbox.Participant) bool { return p.is(&there) }) {
 				continue
 			}
-			token := seat(w, p)
+			token := seat(w, p, new(sandbox.IssuerOf(ctx)))
 			made = append(made, Invited{w.Participants[len(w.Participants)-1], token})
 		}
 		w.Places = max(w.Places, len(w.Participants))
@@ -124,9 +124,10 @@ func (ws *Workshops) Relink(ctx context.Context, ref, participant string) (Invit
 	if err != nil {
 		return Invited{}, err
 	}
+	by := new(sandbox.IssuerOf(ctx))
 	if participant == "" {
 		link := newToken(linkPrefix)
-		return Invited{Secret: link}, ws.update(ctx, &w, func(w *sandbox.Workshop) error { w.Link = hash(link); return nil })
+		return Invited{Secret: link}, ws.update(ctx, &w, func(w *sandbox.Workshop) error { w.Link, w.LinkBy = hash(link), by; return nil })
 	}
 	made := Invited{Secret: newToken(placePrefix)}
 	err = ws.update(ctx, &w, func(w *sandbox.Workshop) error {
@@ -134,7 +135,7 @@ func (ws *Workshops) Relink(ctx context.Context, ref, participant string) (Invit
 		if err != nil {
 			return err
 		}
-		w.Participants[i].Token = hash(made.Secret)
+		w.Participants[i].Token, w.Participants[i].TokenBy = hash(made.Secret), by
 		made.Participant = w.Participants[i]
 		return nil
 	})

@@ -92,10 +92,13 @@ func (ws *Workshops) admit(ctx context.Context, w *sandbox.Workshop, name string
 	var p sandbox.Participant
 	token := ""
 	err := ws.update(ctx, w, func(w *sandbox.Workshop) error {
+		if w.Link == "" { // revoked since Join checked it
+			return errStranger()
+		}
 		if len(w.Participants) >= w.Places {
 			return sandbox.Conflictf("all %d places of workshop %s are taken: whoever holds it can add some", w.Places, w.Name)
 		}
-		token = seat(w, Person{Name: name})
+		token = seat(w, Person{Name: name}, w.LinkBy)
 		p = w.Participants[len(w.Participants)-1]
 		return nil
 	})
@@ -103,14 +106,14 @@ func (ws *Workshops) admit(ctx context.Context, w *sandbox.Workshop, name string
 }
 
 // seat gives somebody a place, and returns what opens it.
-func seat(w *sandbox.Workshop, who Person) (token string) {
+func seat(w *sandbox.Workshop, who Person, by *sandbox.Issuer) (token string) {
 	last := 0
 	for _, p := range w.Participants {
 		n, _ := strconv.Atoi(p.ID) // as it was made here
 		last = max(last, n)
 	}
 	token = newToken(placePrefix)
-	w.Participants = append(w.Participants, sandbox.Participant{ID: strconv.Itoa(last + 1), Name: who.Name, Mail: who.Mail, Token: hash(token)})
+	w.Participants = append(w.Participants, sandbox.Participant{ID: strconv.Itoa(last + 1), Name: who.Name, Mail: who.Mail, Token: hash(token), TokenBy: by})
 	return token
 }
 
@@ -187,7 +190,7 @@ func (ws *Workshops) put(ctx context.Context, w *sandbox.Workshop, p *sandbox.Pa
 		if err != nil {
 			return err
 		}
-		p.Token = w.Participants[i].Token // there may be another one by now
+		p.Token, p.TokenBy = w.Participants[i].Token, w.Participants[i].TokenBy // there may be another one by now
 		w.Participants[i] = *p
 		return nil
 	})

@@ -139,12 +139,13 @@ func (ws *Workshops) Create(ctx context.Context, req *Request) (Made, error) {
 	if err := ws.measure(ctx, &m.Workshop); err != nil {
 		return Made{}, err
 	}
+	by := new(sandbox.IssuerOf(ctx))
 	if len(req.People) == 0 {
 		m.Link = newToken(linkPrefix)
-		m.Workshop.Link = hash(m.Link)
+		m.Workshop.Link, m.LinkBy = hash(m.Link), by
 	}
 	for _, p := range req.People {
-		m.Tokens = append(m.Tokens, seat(&m.Workshop, p))
+		m.Tokens = append(m.Tokens, seat(&m.Workshop, p, by))
 	}
 	if err := ws.reserve(&m.Workshop); err != nil {
 		return Made{}, fmt.Errorf("reserve %d places: %w", m.Places, err)

@@ -171,6 +171,7 @@ func TestOpenAPIMatchesWireTypes(t *testing.T) {
 		client.Key{},
 		client.CreateKey{},
 		client.Descent{},
+		client.IssuedAccess{},
 		client.User{},
 		client.CreateUser{},
 		client.InviteUser{},

@@ -86,5 +86,13 @@ func keyToWire(k member.Key) client.Key {
 }
 
 func descentToWire(d member.Descent) client.Descent {
-	return client.Descent{Keys: each(d.Keys, keyToWire), Tokens: each(d.Tokens, tokenToWire), Members: each(d.Members, clusterMemberToWire)}
+	return client.Descent{Keys: each(d.Keys, keyToWire), Tokens: each(d.Tokens, tokenToWire), Members: each(d.Members, clusterMemberToWire), Access: each(d.Access, issuedToWire)}
+}
+
+func issuedToWire(one sandbox.Issued) client.IssuedAccess {
+	out := client.IssuedAccess{Kind: string(one.Kind), Name: one.Name, Detail: one.Detail}
+	if one.Project != nil {
+		out.Project = one.Project.String()
+	}
+	return out
 }

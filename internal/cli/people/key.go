@@ -172,6 +172,7 @@ func (a peopleCommands) keyRevoke() *cobra.Command {
 		Use: "revoke KEY", Aliases: []string{"rm"}, Short: "Make an API key worthless at once",
 		Long: "Make an API key worthless at once. What it made stays: `cloister key show` lists that. After a leak, --with-descendants ends it too:\n" +
 			"the keys and join tokens that came of the key, and the machines that joined by these, with the sandboxes that they run.\n" +
+			"It also removes the users, invitations, passwords, roles, grants, VM credentials, webhooks and workshop links that descend from the key.\n" +
 			"On a terminal it asks first, unless --yes is given.",
 		Args: command.Exactly(1, "one key, by id, name or value"), ValidArgsFunction: a.Complete(1, keyNames),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -196,7 +197,7 @@ func (a peopleCommands) keyRevoke() *cobra.Command {
 		},
 	}
 	ownFlag(c, &own)
-	c.Flags().BoolVar(&descendants, "with-descendants", false, "end the keys, join tokens and machines that came of it, too")
+	c.Flags().BoolVar(&descendants, "with-descendants", false, "also revoke everything that 'key show' lists")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --with-descendants: do not ask")
 	c.MarkFlagsMutuallyExclusive("own", "with-descendants")
 	return c

@@ -16,7 +16,7 @@ import (
 
 func (a peopleCommands) keyShow() *cobra.Command {
 	return &cobra.Command{
-		Use: "show KEY", Short: "Show an API key, and the keys, join tokens and machines that came of it",
+		Use: "show KEY", Short: "Show an API key, and the keys, machines, users and other access that descend from it",
 		Args: command.Exactly(1, "one key, by id, name or value"), ValidArgsFunction: a.Complete(1, keyNames),
 		RunE: func(c *cobra.Command, args []string) error {
 			cn, err := a.Target.Connect()
@@ -64,7 +64,7 @@ func maker(line []string) string {
 
 // printDescent lists what came of a key, a line each.
 func printDescent(w io.Writer, d client.Descent) {
-	if len(d.Keys)+len(d.Tokens)+len(d.Members) == 0 {
+	if len(d.Keys)+len(d.Tokens)+len(d.Members)+len(d.Access) == 0 {
 		command.Row(w, "MADE", "nothing")
 		return
 	}
@@ -77,6 +77,14 @@ func printDescent(w io.Writer, d client.Descent) {
 	for _, m := range d.Members {
 		command.Row(w, "LET IN", m.Role+" "+m.ID, m.Name, m.Version, command.Ago(m.JoinedAt))
 	}
+	for _, one := range d.Access {
+		command.Row(w, "MADE", accessName(one), command.OrDash(one.Detail), command.OrDash(one.Project))
+	}
+}
+
+// accessName names issued access, as in "invitation ada".
+func accessName(one client.IssuedAccess) string {
+	return strings.ReplaceAll(one.Kind, "_", " ") + " " + one.Name
 }
 
 // endKey revokes a key with all that came of it, and shows what ended.
@@ -104,16 +112,34 @@ func (a peopleCommands) endKey(ctx context.Context, cn *reach.Conn, id string, s
 		for _, m := range ended.Members {
 			command.Row(w, m.Role+" "+m.ID, m.Name, "taken out of the cluster")
 		}
+		for _, one := range ended.Access {
+			command.Row(w, accessName(one), command.OrDash(one.Detail), "revoked")
+		}
 	})
 }
 
 // descentInWords says what ends along with a key.
 func descentInWords(d client.Descent) string {
+	kinds := make(map[string]int)
+	for _, one := range d.Access {
+		kinds[one.Kind]++
+	}
 	var parts []string
 	for _, p := range []struct {
 		n         int
 		one, many string
-	}{{len(d.Keys), "key", "keys"}, {len(d.Tokens), "join token", "join tokens"}, {len(d.Members), "machine with its sandboxes", "machines with their sandboxes"}} {
+	}{
+		{len(d.Keys), "key", "keys"},
+		{len(d.Tokens), "join token", "join tokens"},
+		{len(d.Members), "machine with its sandboxes", "machines with their sandboxes"},
+		{kinds["user"], "user", "users"},
+		{kinds["invitation"], "invitation", "invitations"},
+		{kinds["password"], "password", "passwords"},
+		{kinds["role"] + kinds["grant"], "role or grant", "roles or grants"},
+		{kinds["vm_credential"], "VM credential", "VM credentials"},
+		{kinds["webhook"], "webhook", "webhooks"},
+		{kinds["workshop_links"], "workshop's links", "workshops' links"},
+	} {
 		switch {
 		case p.n == 1:
 			parts = append(parts, "1 "+p.one)

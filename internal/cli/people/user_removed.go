@@ -27,6 +27,7 @@ func (a peopleCommands) userRemove() *cobra.Command {
 	c := &cobra.Command{
 		Use: "rm USER", Aliases: []string{"delete"}, SuggestFor: []string{"remove"}, Short: "Remove a user, with all that person's keys and sessions",
 		Long: "Remove a user, with all that person's keys and sessions. What the user made belongs to the projects that it is in, and goes on there.\n" +
+			"Invitations, VM credentials and workshop links that the user issued are revoked, and the user's webhooks are disabled.\n" +
 			"On a terminal it says how much ends, and asks first, unless --yes is given.",
 		Args: command.Exactly(1, "one user"), ValidArgsFunction: a.Complete(1, userNames),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -675,7 +675,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** A key, and what came of it: keys, join tokens and machines. */
+        /** A key and its descendants: keys, join tokens, machines and all other access that it granted. */
         get: operations["getKey"];
         put?: never;
         post?: never;
@@ -2931,6 +2931,19 @@ export interface components {
             keys: components["schemas"]["Key"][];
             tokens: components["schemas"]["Token"][];
             members: components["schemas"]["ClusterMember"][];
+            /** @description All other access that the key or its descendants granted. */
+            access?: components["schemas"]["IssuedAccess"][];
+        };
+        /** @description Access that a key granted, other than a key or a join token. */
+        IssuedAccess: {
+            /** @enum {string} */
+            kind: "user" | "invitation" | "password" | "role" | "grant" | "vm_credential" | "webhook" | "workshop_links";
+            /** @description The user, VM, webhook or workshop. */
+            name: string;
+            /** @description The role, grant, credential name or webhook URL. */
+            detail?: string;
+            /** @description Missing for access to the cluster as a whole. */
+            project?: string;
         };
         /** @description A person who uses the cluster. */
         User: {
@@ -7397,7 +7410,7 @@ export interface operations {
     revokeKey: {
         parameters: {
             query?: {
-                /** @description End everything that came of it, too: keys, join tokens, and machines with the sandboxes that they run. */
+                /** @description Also revoke its descendants: keys, join tokens, machines with their sandboxes, users, invitations, passwords, roles, grants, VM credentials, webhooks and workshop links. */
                 descendants?: boolean;
             };
             header?: {
