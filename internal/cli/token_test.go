@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -41,6 +42,12 @@ func newTokenWorld(t *testing.T) *world {
 // join uses the command line that `token create` printed.
 func (w *world) join(line, id, name string) error {
 	w.t.Helper()
+	return w.joinAs(line, id, name, 0)
+}
+
+// joinAs is join for a machine that was launched with a number.
+func (w *world) joinAs(line, id, name string, number uint32) error {
+	w.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		w.t.Fatal(err)
@@ -51,7 +58,7 @@ func (w *world) join(line, id, name string) error {
 	}
 	_, text, _ := strings.Cut(line, "--token ")
 	_, err = w.cluster.Members.Join(w.t.Context(), &clusterv1.JoinRequest{
-		Token: strings.Fields(text)[0], Role: clusterv1.Role_ROLE_NODE, Id: id, Name: name, CertificateRequest: csr,
+		Token: strings.Fields(text)[0], Role: clusterv1.Role_ROLE_NODE, Id: id, Name: name, CertificateRequest: csr, Number: number,
 	})
 	return err
 }
@@ -139,5 +146,18 @@ func TestTokenUsage(t *testing.T) {
 	// A daemon that has no port for others says so.
 	if r := newWorld(t).do("token", "create"); r.code != exitFailure || !strings.Contains(r.err, "nobody can join it") {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestRemovingLaunchedNodeWarns(t *testing.T) {
+	w := newTokenWorld(t)
+	line := w.must("token", "create", "--uses", "0")
+	if err := errors.Join(w.joinAs(line, "bbbbbb", "launched", 2), w.join(line, "cccccc", "joined")); err != nil {
+		t.Fatal(err)
+	}
+	for name, warns := range map[string]bool{"launched": true, "joined": false} {
+		if r := w.do("node", "rm", name); r.code != 0 || strings.Contains(r.err, "cloister token replace") != warns {
+			t.Errorf("node rm %s: %+v", name, r)
+		}
 	}
 }

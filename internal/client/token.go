@@ -68,6 +68,8 @@ type ClusterMember struct {
 	KeyFingerprint string `json:"key_fingerprint"`
 	// MadeBy are the ids of the keys that its join token came of, the one that made it last.
 	MadeBy []string `json:"made_by,omitempty"`
+	// LaunchID is the --id that it was launched with. Such a machine stores the launch token's key, and can rejoin until that token is replaced.
+	LaunchID uint32 `json:"launch_id,omitempty"`
 }
 
 // Tokens returns the join tokens, the oldest first.

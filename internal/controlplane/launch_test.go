@@ -81,3 +81,23 @@ func TestNumbersAreUnique(t *testing.T) {
 		t.Errorf("machines that were not launched: %v", err)
 	}
 }
+
+// TestRevokeInvites checks that a join token that was obtained with the old launch token is useless afterwards, and that others still work.
+func TestRevokeInvites(t *testing.T) {
+	c := newClub(t)
+	c.Members.Launched(1, door{})
+	ordinary := c.token(t, member.TokenRequest{})
+	invite, err := c.Members.Invite(t.Context(), &clusterv1.InviteRequest{Proof: []byte("ask")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Members.RevokeInvites(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.join(t, newNewcomer(t, "bbbbbb", "second"), invite.GetToken()); err == nil {
+		t.Error("a machine joined with a revoked invitation")
+	}
+	if err := c.join(t, newNewcomer(t, "cccccc", "third"), ordinary); err != nil {
+		t.Errorf("join with an ordinary token: %v", err)
+	}
+}

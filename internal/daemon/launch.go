@@ -95,6 +95,9 @@ func (d *daemon) servePhrase(w http.ResponseWriter, r *http.Request) {
 		if next, err = auth.NewPhraseKey(ask.Phrase); err == nil {
 			err = d.keys.Replace(r.Context(), next, d.launchedMembers)
 		}
+		if err == nil {
+			err = d.server.Members.RevokeInvites(context.WithoutCancel(r.Context()))
+		}
 	}
 	if err != nil {
 		exchange.Fail(w, err)

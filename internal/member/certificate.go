@@ -77,6 +77,8 @@ type ClusterMember struct {
 	KeyFingerprint string
 	// MadeBy are the ids of the keys that its join token came of, the one that made it last.
 	MadeBy []string
+	// LaunchID is the --id that it was launched with; 0 if it was not launched.
+	LaunchID uint32
 }
 
 // ListMembers returns the machines that joined, by role and name. This server and its own node are none of them.
@@ -92,7 +94,7 @@ func (ms *Members) ListMembers(ctx context.Context) ([]ClusterMember, error) {
 	for _, m := range all {
 		out = append(out, ClusterMember{
 			Member: m.Member(), Name: m.Name, Version: m.Version, JoinedAt: m.JoinedAt, ExpiresAt: m.ExpiresAt(), KeyFingerprint: m.KeyFingerprint,
-			MadeBy: m.MadeBy,
+			MadeBy: m.MadeBy, LaunchID: m.Number,
 		})
 	}
 	slices.SortFunc(out, func(a, b ClusterMember) int {

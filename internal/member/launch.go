@@ -52,11 +52,31 @@ func (ms *Members) invite(ctx context.Context, req *clusterv1.InviteRequest) (*c
 	if err != nil {
 		return nil, err
 	}
-	made, err := ms.CreateToken(ctx, TokenRequest{TTL: inviteTTL})
+	made, err := ms.CreateToken(ctx, TokenRequest{TTL: inviteTTL, byPhrase: true})
 	if err != nil {
 		return nil, fmt.Errorf("invite a machine: %w", err)
 	}
 	return &clusterv1.InviteResponse{Proof: proof, Token: made.Text}, nil
+}
+
+// RevokeInvites revokes the unused join tokens that machines obtained with the launch token. It is part of replacing that token: a machine
+// that joined with one of them afterwards would be sent the new one.
+func (ms *Members) RevokeInvites(ctx context.Context) error {
+	if !ms.joining.on() {
+		return nil
+	}
+	all, err := ms.joining.tokens.Tokens(ctx)
+	if err != nil {
+		return fmt.Errorf("list join tokens: %w", err)
+	}
+	for _, t := range all {
+		if t.ByPhrase && tokenFrom(t, time.Now()).State == tokenValid {
+			if err := ms.RevokeToken(ctx, t.ID); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // numberFree refuses what another machine was launched as. It requires turn. Errors: ErrConflict.

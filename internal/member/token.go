@@ -70,6 +70,9 @@ type TokenRequest struct {
 	Replace bool
 	// MadeBy are the ids of the keys that it comes of, the caller's last.
 	MadeBy []string
+
+	// byPhrase marks the answer to a machine that knows the launch token.
+	byPhrase bool
 }
 
 // CreatedToken is a fresh token with its text, which can never be seen again.
@@ -102,7 +105,7 @@ func (ms *Members) CreateToken(ctx context.Context, req TokenRequest) (CreatedTo
 		return CreatedToken{}, fmt.Errorf("create join token: %w", err)
 	}
 	now := time.Now().UTC()
-	kept := store.Token{ID: id, Role: req.Role, Hash: hash, Uses: uses, Replace: req.Replace, MadeBy: req.MadeBy, CreatedAt: now, ExpiresAt: now.Add(req.TTL)}
+	kept := store.Token{ID: id, Role: req.Role, Hash: hash, Uses: uses, Replace: req.Replace, MadeBy: req.MadeBy, ByPhrase: req.byPhrase, CreatedAt: now, ExpiresAt: now.Add(req.TTL)}
 	if err := ms.joining.tokens.CreateToken(ctx, kept); err != nil {
 		return CreatedToken{}, fmt.Errorf("create join token: %w", err)
 	}

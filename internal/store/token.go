@@ -38,6 +38,8 @@ type Token struct {
 	RevokedAt time.Time `json:"revoked_at,omitzero"`
 	// MadeBy are the ids of the keys that it came of, its maker last; none where root on the machine made it.
 	MadeBy []string `json:"made_by,omitempty"`
+	// ByPhrase is set for a token that a machine obtained by proving that it knows the launch token.
+	ByPhrase bool `json:"by_phrase,omitempty"`
 	// UsedBy are the machines that it let in, the last 100 where their number has no limit.
 	UsedBy []TokenUse `json:"used_by,omitempty"`
 }

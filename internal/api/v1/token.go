@@ -63,6 +63,6 @@ func tokenToWire(t member.Token) client.Token {
 func clusterMemberToWire(m member.ClusterMember) client.ClusterMember {
 	return client.ClusterMember{
 		Role: string(m.Role), ID: m.ID, Name: m.Name, Version: m.Version, JoinedAt: m.JoinedAt, CertificateExpiresAt: m.ExpiresAt,
-		KeyFingerprint: m.KeyFingerprint, MadeBy: m.MadeBy,
+		KeyFingerprint: m.KeyFingerprint, MadeBy: m.MadeBy, LaunchID: m.LaunchID,
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/sandboxes"
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/config"
+	"github.com/cloister-dev/cloister/internal/reach"
 )
 
 // drainPoll is how often the progress of a drain is looked at.
@@ -152,24 +153,22 @@ func drainText(n client.Node) string {
 }
 
 func (nc nodeCommands) nodeRemove() *cobra.Command {
-	var force bool
+	var force, replaceToken bool
 	c := &cobra.Command{
 		Use: "rm NODE", Aliases: []string{"remove"}, Short: "Take a node out of the cluster for good",
 		Long: "Take a node out of the cluster: its certificate is worth nothing from then on. Paused sandboxes of a node that is down are brought\n" +
-			"back from their replicas first. A node that has sandboxes and answers is refused, unless --force ends them.",
+			"back from their replicas first. A node that has sandboxes and answers is refused, unless --force ends them.\n" +
+			"A launched machine, or anyone with its disk, can rejoin until the launch token is replaced: use --replace-token after a leak.",
 		Example: "  cloister node drain node-1 && cloister node rm node-1\n  cloister node rm node-1 --force",
 		Args:    command.Exactly(1, "one node, by name or id"), ValidArgsFunction: nc.Complete(1, nodeNames),
 		RunE: func(c *cobra.Command, args []string) error {
-			cn, err := nc.Target.Connect()
-			if err != nil {
-				return err
-			}
-			if err := cn.API.RemoveNode(c.Context(), args[0], force); err != nil {
-				return cn.Check(err)
-			}
-			return nc.Print(map[string]string{"removed": args[0]}, func(w io.Writer) { command.Row(w, "node "+args[0]+" removed") })
+			return nc.removeMember(c.Context(), removal{
+				role: "node", ref: args[0], replaceToken: replaceToken,
+				remove: func(ctx context.Context, cn *reach.Conn) error { return cn.API.RemoveNode(ctx, args[0], force) },
+			})
 		},
 	}
+	replaceTokenFlag(c, &replaceToken)
 	c.Flags().BoolVar(&force, "force", false, "also where it has sandboxes, which end, and paused ones without a replica, which are lost")
 	return c
 }

@@ -59,20 +59,19 @@ func behind(p client.Proxy) string {
 }
 
 func (nc nodeCommands) proxyRemove() *cobra.Command {
-	return &cobra.Command{
+	var replaceToken bool
+	c := &cobra.Command{
 		Use: "rm PROXY", Aliases: []string{"remove"}, Short: "Take a proxy out of the cluster; its certificates are worth nothing from then on",
 		Example: "  cloister proxy rm edge-1", Args: command.Exactly(1, "one proxy, by name or id"), ValidArgsFunction: nc.Complete(1, proxyNames),
 		RunE: func(c *cobra.Command, args []string) error {
-			cn, err := nc.Target.Connect()
-			if err != nil {
-				return err
-			}
-			if err := cn.API.RemoveProxy(c.Context(), args[0]); err != nil {
-				return cn.Check(err)
-			}
-			return nc.Print(map[string]string{"removed": args[0]}, func(w io.Writer) { command.Row(w, "proxy "+args[0]+" removed") })
+			return nc.removeMember(c.Context(), removal{
+				role: "proxy", ref: args[0], replaceToken: replaceToken,
+				remove: func(ctx context.Context, cn *reach.Conn) error { return cn.API.RemoveProxy(ctx, args[0]) },
+			})
 		},
 	}
+	replaceTokenFlag(c, &replaceToken)
+	return c
 }
 
 func proxyNames(ctx context.Context, cn *reach.Conn) ([]string, error) {

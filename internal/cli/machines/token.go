@@ -45,12 +45,17 @@ func (mc machineCommands) tokenReplace() *cobra.Command {
 				return local.Check(err)
 			}
 			return mc.Print(map[string]string{"token": phrase}, func(w io.Writer) {
-				command.Row(w, "cloister launch --id N --token "+auth.Quote(phrase)+" --detach "+socket.OwnAddress(socket.Somewhere))
+				command.Row(w, launchLine(phrase))
 			})
 		},
 	}
 	c.Flags().StringVar(&phrase, "token", "", "`phrase` of 16 characters or more; one is made where none is given")
 	return c
+}
+
+// launchLine is the command that launches another machine with the token.
+func launchLine(phrase string) string {
+	return "cloister launch --id N --token " + auth.Quote(phrase) + " --detach " + socket.OwnAddress(socket.Somewhere)
 }
 
 func (mc machineCommands) tokenCreate() *cobra.Command {

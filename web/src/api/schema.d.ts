@@ -3421,6 +3421,8 @@ export interface components {
             key_fingerprint: string;
             /** @description The ids of the keys that it came of, its maker last; none where root on the server made it. */
             made_by?: string[];
+            /** @description The --id that it was launched with; missing if it was not launched. A launched machine can rejoin until the launch token is replaced. */
+            launch_id?: number;
         };
         /** @description The certificates of a cluster, and how far its authority is replaced. */
         Certificates: {
