@@ -173,6 +173,8 @@ func (s *store) RenameKey(context.Context, string, string) (member.Key, error) {
 
 func (s *store) Keys(context.Context) ([]member.Key, error) { return nil, s.refuse("keys are") }
 
+func (*store) KeyByID(string) (member.Key, bool) { return member.Key{}, false }
+
 func (s *store) CreateKey(context.Context, member.KeyRequest) (member.Key, string, error) {
 	return member.Key{}, "", s.refuse("keys are")
 }

@@ -33,6 +33,9 @@ const localKeyID = "local"
 
 // admit lets an operation go on for a caller who may ask for it, with the context that it is carried out in.
 func (e *edge) admit(op *operation) (context.Context, error) {
+	if takesVolumeToken(op.pattern) {
+		return op.request.Context(), op.byVolumeToken()
+	}
 	if e.needOf(op) == access.Public {
 		return op.request.Context(), nil
 	}

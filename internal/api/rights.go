@@ -22,7 +22,7 @@ func projectRights() map[access.Rights][]string {
 		access.Public: {
 			"GET /healthz", "GET /readyz", "GET /health",
 			"PUT /uploads/{hash}", // its address is signed
-			// These are opened by the volume's own token.
+			// These are authenticated by a volume token: see byVolumeToken.
 			"GET /volumecontent/{id}/dir", "POST /volumecontent/{id}/dir", "GET /volumecontent/{id}/file", "PUT /volumecontent/{id}/file",
 			"GET /volumecontent/{id}/tree", "PUT /volumecontent/{id}/tree", "GET /volumecontent/{id}/path", "PATCH /volumecontent/{id}/path", "DELETE /volumecontent/{id}/path",
 			// An invitation, a password, a session or a token of the provider is in the body.
@@ -53,7 +53,7 @@ func projectRights() map[access.Rights][]string {
 			"GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/ports", "GET /v1/sandboxes/{id}/entries", "GET /v1/sandboxes/{id}/files", "PUT /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}/files",
 			"POST /v1/sandboxes/{id}/snapshots", "POST /v1/sandboxes/{id}/fork", "POST /v1/sandboxes/{id}/rollback", "DELETE /v1/snapshots/{id}",
 			"POST /v1/templates", "POST /v1/templates/plan", "DELETE /v1/templates/{id}", "PATCH /v1/templates/{id}", "PUT /v1/templates/{id}/tags", "DELETE /v1/templates/{id}/tags/{tag}",
-			"POST /v1/volumes", "PATCH /v1/volumes/{id}", "DELETE /v1/volumes/{id}", "POST /v1/volumes/{id}/recover", "POST /v1/networks", "PATCH /v1/networks/{name}", "DELETE /v1/networks/{name}", "POST /v1/networks/{name}/exposure", "POST /volumes", "GET /volumes/{id}", "DELETE /volumes/{id}",
+			"POST /v1/volumes", "PATCH /v1/volumes/{id}", "DELETE /v1/volumes/{id}", "POST /v1/volumes/{id}/recover", "POST /v1/volumes/{id}/rotate-token", "POST /v1/networks", "PATCH /v1/networks/{name}", "DELETE /v1/networks/{name}", "POST /v1/networks/{name}/exposure", "POST /volumes", "GET /volumes/{id}", "DELETE /volumes/{id}",
 			"POST /v1/vms", "PATCH /v1/vms/{id}", "DELETE /v1/vms/{id}", "POST /v1/vms/{id}/actions/{action}", "GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "POST /v1/vms/{id}/tickets", "GET /v1/vms/{id}/credentials", "POST /v1/vms/{id}/credentials", "DELETE /v1/vms/{id}/credentials/{name}", "POST /v1/vms/{id}/duplicate", "POST /v1/vms/{id}/snapshots", "DELETE /v1/vms/{id}/snapshots/{name}", "POST /v1/vms/{id}/snapshots/{name}/rollback", "GET /v1/vms/{id}/ports/{port}",
 			"POST /v1/images", "DELETE /v1/images/{id}",
 			"POST /vms", "DELETE /vms/{id}", "POST /vms/{id}/start", "POST /vms/{id}/stop",

@@ -34,7 +34,7 @@ type Volume struct {
 	// MovingTo is the node that is just getting it, and MovedBytes how much of it that has.
 	MovingTo   string `json:"moving_to,omitempty"`
 	MovedBytes int64  `json:"moved_bytes,omitempty"`
-	// Token opens its files; only in the answer for one volume, for callers who may use sandboxes.
+	// Token grants access to its files for as long as the caller's key or session may use volumes. Only in responses for one volume.
 	Token string `json:"token,omitempty"`
 }
 
@@ -101,6 +101,13 @@ func (c *Client) ResizeVolume(ctx context.Context, ref string, size int64) (Volu
 func (c *Client) RecoverVolume(ctx context.Context, ref string) (Volume, error) {
 	var out Volume
 	_, err := c.call(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(ref)+"/recover", nil, &out)
+	return out, err
+}
+
+// RotateVolumeToken invalidates all tokens of a volume, and returns the volume with a new one.
+func (c *Client) RotateVolumeToken(ctx context.Context, ref string) (Volume, error) {
+	var out Volume
+	_, err := c.call(ctx, http.MethodPost, "/v1/volumes/"+url.PathEscape(ref)+"/rotate-token", nil, &out)
 	return out, err
 }
 

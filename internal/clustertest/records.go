@@ -242,6 +242,14 @@ func (r *Records) Keys(context.Context) ([]member.Key, error) {
 	return out, nil
 }
 
+// KeyByID implements member's interface.
+func (r *Records) KeyByID(id string) (member.Key, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	k, ok := r.keys[id]
+	return k, ok
+}
+
 // RenameKey implements control's interface.
 func (r *Records) RenameKey(_ context.Context, id, name string) (member.Key, error) {
 	r.mu.Lock()

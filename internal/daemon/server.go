@@ -159,6 +159,12 @@ func (k keyring) Keys(ctx context.Context) ([]member.Key, error) {
 	return out, nil
 }
 
+// KeyByID finds a key in memory.
+func (k keyring) KeyByID(id string) (member.Key, bool) {
+	kept, ok := k.store.KeyByID(id)
+	return keyInfo(kept), ok
+}
+
 // RenameKey gives a key another name.
 func (k keyring) RenameKey(ctx context.Context, id, name string) (member.Key, error) {
 	kept, err := k.store.RenameKey(ctx, id, name)

@@ -15,6 +15,8 @@ import (
 type KeyRecords interface {
 	CreateKey(ctx context.Context, req KeyRequest) (Key, string, error)
 	Keys(ctx context.Context) ([]Key, error)
+	// KeyByID reads memory only. It also returns expired keys, and may leave LastUsedAt zero.
+	KeyByID(id string) (Key, bool)
 	RenameKey(ctx context.Context, id, name string) (Key, error)
 	RevokeKey(ctx context.Context, id string) error
 }
@@ -47,6 +49,8 @@ type Key struct {
 func (k Key) RulesCluster() bool {
 	return k.Role == sandbox.KeyAdmin && k.Project == "" && k.User == sandbox.UserRef{} && k.ExpiresAt.IsZero()
 }
+
+func (k Key) expired(now time.Time) bool { return !k.ExpiresAt.IsZero() && !now.Before(k.ExpiresAt) }
 
 // ListKeys returns the keys of the operation's project, the oldest first.
 func (ms *Members) ListKeys(ctx context.Context) ([]Key, error) {

@@ -92,16 +92,13 @@ func (ms *Members) EndOtherSessions(ctx context.Context, u sandbox.UserRef, stay
 	return errors.Join(errs...)
 }
 
-// Own returns the key or session that a caller has, whatever project it is of. Errors: ErrNotFound.
-func (ms *Members) Own(ctx context.Context, id string) (Key, error) {
-	all, err := ms.keys.Keys(ctx)
-	if err != nil {
-		return Key{}, err
+// ValidKey returns a key or session of any project, unless it is revoked or expired. It reads memory only. Errors: ErrNotFound.
+func (ms *Members) ValidKey(id string) (Key, error) {
+	k, ok := ms.keys.KeyByID(id)
+	if !ok || k.expired(time.Now()) {
+		return Key{}, sandbox.NotFoundf("key %.80q does not exist", id)
 	}
-	if i := slices.IndexFunc(all, func(k Key) bool { return k.ID == id }); i >= 0 {
-		return all[i], nil
-	}
-	return Key{}, sandbox.NotFoundf("key %.80q does not exist", id)
+	return k, nil
 }
 
 // AllSessions stands for every session of a user.

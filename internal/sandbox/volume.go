@@ -43,6 +43,8 @@ type Volume struct {
 	CreatedAt time.Time `json:"created_at"`
 	// CreatedBy is the id of the key that made it; empty for root on the server.
 	CreatedBy string `json:"created_by,omitempty"`
+	// TokenEpoch counts the rotations of its tokens. Only tokens of the current epoch are valid.
+	TokenEpoch int64 `json:"token_epoch,omitempty"`
 	// Removing means that its files are being deleted, or already are: nothing else can be done with it.
 	Removing bool `json:"removing,omitempty"`
 	// Generation counts the nodes that have had it after the first. What a node does under a lower one does not count.

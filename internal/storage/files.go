@@ -2,10 +2,6 @@ package storage
 
 import (
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"crypto/subtle"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -15,18 +11,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
-
-// Token opens the files of a volume for as long as there is the volume. It is derived from the id, so that no copy of it is kept.
-func (s *Storage) Token(id sandbox.VolumeID) string {
-	mac := hmac.New(sha256.New, s.cfg.Secret)
-	_, _ = mac.Write([]byte("volume:" + string(id))) // a hash never fails
-	return hex.EncodeToString(mac.Sum(nil))
-}
-
-// Opens reports whether a token is that of the volume.
-func (s *Storage) Opens(id sandbox.VolumeID, token string) bool {
-	return len(s.cfg.Secret) > 0 && subtle.ConstantTimeCompare([]byte(token), []byte(s.Token(id))) == 1
-}
 
 // ErrNoSpace means that the disk of a volume is full.
 var ErrNoSpace = errors.New("no space left")

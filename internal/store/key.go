@@ -176,6 +176,9 @@ func (kr *KeyRecords) KeyByHash(hash string) (Key, error) {
 	return Key{}, sandbox.NotFoundf("no such key")
 }
 
+// KeyByID returns a key or session, including an expired one. It reads memory only, and does not fill in LastUsedAt.
+func (kr *KeyRecords) KeyByID(id string) (Key, bool) { return kr.cache.lookupID(id) }
+
 // hashesOf are those under which a key can be kept.
 func hashesOf(hash string) []string {
 	return []string{hash, ofProject + hash, limited + hash, granted + hash}

@@ -42,6 +42,13 @@ func (c *keyCache) lookup(hash string) (Key, bool) {
 	return r.Value, ok
 }
 
+func (c *keyCache) lookupID(id string) (Key, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	hash, ok := c.hashes[id]
+	return c.byHash[hash].Value, ok
+}
+
 // reset replaces everything up to revision.
 func (c *keyCache) reset(records []Record[Key], revision int64) {
 	c.mu.Lock()

@@ -13,7 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/storage"
 )
 
-// contentRoutes are the operations on the files of volumes. The volume's own token opens them, which clients have from its record.
+// contentRoutes are the operations on the files of volumes. Package api checks the volume token before it calls them.
 func (s *server) contentRoutes() []exchange.Route {
 	parts := map[string]string{"GET dir": "dir", "POST dir": "dir", "GET file": "file", "PUT file": "file", "GET tree": "tree", "PUT tree": "tree", "GET path": "path", "PATCH path": "path", "DELETE path": "path"}
 	out := make([]exchange.Route, 0, len(parts))
@@ -30,10 +30,6 @@ var passed = []string{"Content-Type", "Content-Length", "Content-Range", "Accept
 func (s *server) content(part string) exchange.Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		id := sandbox.VolumeID(r.PathValue("id"))
-		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-		if !s.Storage.Opens(id, token) { // whether or not there is such a volume
-			return sandbox.Deniedf("the token is not that of volume %.80q: GET /volumes/{id} tells it", id)
-		}
 		query, err := exchange.Query(r)
 		if err != nil {
 			return err

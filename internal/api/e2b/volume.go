@@ -20,8 +20,8 @@ type openVolumeWire struct {
 	Token string `json:"token"`
 }
 
-func (s *server) openVolume(v sandbox.Volume) openVolumeWire {
-	return openVolumeWire{volumeWire: volumeToWire(v), Token: s.Storage.Token(v.ID)}
+func (s *server) openVolume(r *http.Request, v sandbox.Volume) openVolumeWire {
+	return openVolumeWire{volumeWire: volumeToWire(v), Token: s.Storage.Token(&v, exchange.CallerOf(r).KeyID)}
 }
 
 func volumeToWire(v sandbox.Volume) volumeWire {
@@ -56,7 +56,7 @@ func (s *server) createVolume(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	exchange.Made(r, string(v.ID))
-	return exchange.JSON(w, http.StatusCreated, s.openVolume(v))
+	return exchange.JSON(w, http.StatusCreated, s.openVolume(r, v))
 }
 
 func (s *server) getVolume(w http.ResponseWriter, r *http.Request) error {
@@ -64,7 +64,7 @@ func (s *server) getVolume(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return exchange.JSON(w, http.StatusOK, s.openVolume(v))
+	return exchange.JSON(w, http.StatusOK, s.openVolume(r, v))
 }
 
 func (s *server) removeVolume(w http.ResponseWriter, r *http.Request) error {

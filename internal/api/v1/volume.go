@@ -17,6 +17,7 @@ func (s *server) volumeRoutes() []exchange.Route {
 		{Method: "PATCH", Path: "/v1/volumes/{id}", Handle: s.updateVolume},
 		{Method: "DELETE", Path: "/v1/volumes/{id}", Handle: s.removeVolume},
 		{Method: "POST", Path: "/v1/volumes/{id}/recover", Handle: s.recoverVolume},
+		{Method: "POST", Path: "/v1/volumes/{id}/rotate-token", Handle: s.rotateVolumeToken},
 		{Method: "POST", Path: "/v1/volumes/{id}/move", Handle: s.moveVolume},
 	}
 }
@@ -46,9 +47,22 @@ func (s *server) getVolume(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	out := volumeToWire(v)
-	if exchange.CallerOf(r).Uses() {
-		out.Token = s.Storage.Token(v.ID)
+	return s.writeVolume(w, r, &v)
+}
+
+func (s *server) rotateVolumeToken(w http.ResponseWriter, r *http.Request) error {
+	v, err := s.Storage.RotateToken(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return s.writeVolume(w, r, &v)
+}
+
+// writeVolume responds with a volume, including a token if the caller may use it.
+func (s *server) writeVolume(w http.ResponseWriter, r *http.Request, v *storage.Volume) error {
+	out := volumeToWire(*v)
+	if caller := exchange.CallerOf(r); caller.Uses() {
+		out.Token = s.Storage.Token(&v.Volume, caller.KeyID)
 	}
 	return exchange.JSON(w, http.StatusOK, out)
 }

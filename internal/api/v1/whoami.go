@@ -18,7 +18,7 @@ func (s *server) whoami(w http.ResponseWriter, r *http.Request) error {
 	if caller.Role == sandbox.KeyRoot {
 		return exchange.JSON(w, http.StatusOK, out)
 	}
-	k, err := s.Members.Own(r.Context(), caller.KeyID)
+	k, err := s.Members.ValidKey(caller.KeyID)
 	if err != nil {
 		return err
 	}

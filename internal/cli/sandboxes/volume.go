@@ -20,7 +20,7 @@ func (vc volumeCommands) volumeCommand() *cobra.Command {
 		Use: "volume", Aliases: []string{"vol"}, Short: "Keep files that outlive sandboxes",
 		Long:    "Keep files that outlive sandboxes: a volume is a disk that one sandbox after the other mounts.",
 		Example: "  cloister volume create data\n  cloister sandbox create --volume data:/data",
-	}, vc.volumeCreate(), vc.volumeList(), vc.volumeShow(), vc.volumeCopy(), vc.volumeSnapshot(), vc.volumeClone(), vc.volumeResize(), vc.volumeMove(), vc.volumeRecover(), vc.volumeRemove(), vc.volumeServe())
+	}, vc.volumeCreate(), vc.volumeList(), vc.volumeShow(), vc.volumeCopy(), vc.volumeSnapshot(), vc.volumeClone(), vc.volumeResize(), vc.volumeMove(), vc.volumeRecover(), vc.volumeRotateToken(), vc.volumeRemove(), vc.volumeServe())
 }
 
 func (vc volumeCommands) volumeCreate() *cobra.Command {
@@ -115,6 +115,21 @@ func (vc volumeCommands) volumeRemove() *cobra.Command {
 		Args: command.Some("volumes"),
 		RunE: func(c *cobra.Command, names []string) error {
 			return vc.Each(c.Context(), names, func(cn *reach.Conn, name string) error { return cn.API.RemoveVolume(c.Context(), name) })
+		},
+	}
+}
+
+func (vc volumeCommands) volumeRotateToken() *cobra.Command {
+	return &cobra.Command{
+		Use: "rotate-token NAME...", Short: "Invalidate all tokens of volumes, and print their names", ValidArgsFunction: vc.Complete(0, volumeNames),
+		Long: "Invalidate all tokens that grant access to the files of the volumes. Clients get a new token by connecting to the volume again.\n" +
+			"Sandboxes that mount the volumes are not affected.",
+		Args: command.Some("volumes"),
+		RunE: func(c *cobra.Command, names []string) error {
+			return vc.Each(c.Context(), names, func(cn *reach.Conn, name string) error {
+				_, err := cn.API.RotateVolumeToken(c.Context(), name)
+				return err
+			})
 		},
 	}
 }

@@ -492,6 +492,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/volumes/{id}/rotate-token": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Invalidate all tokens of a volume. The response contains a new one. */
+        post: operations["rotateVolumeToken"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/volumes/{id}/move": {
         parameters: {
             query?: never;
@@ -2620,7 +2637,7 @@ export interface components {
             created_by?: string;
             /** @description The ids of the sandboxes that have it, the paused ones too. */
             mounted_by?: string[];
-            /** @description Opens its files; only in the answer for one volume, for callers who may use sandboxes. */
+            /** @description Grants access to its files for as long as the caller's key or session may use volumes. Only in responses for one volume. */
             token?: string;
             /**
              * Format: int64
@@ -6443,6 +6460,68 @@ export interface operations {
             };
             /** @description What was wrong. */
             503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+        };
+    };
+    rotateVolumeToken: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project that the request is for: by default the key's own, and default for root on the server. Administrators of the cluster alone name another one; all reads from every project. With the cookie of a session, the query project does the same. */
+                "X-Cloister-Project"?: components["parameters"]["Project"];
+            };
+            path: {
+                /** @description A volume's name or id. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The answer. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Volume"];
+                };
+            };
+            /** @description What was wrong. */
+            401: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            501: {
                 headers: {
                     [name: string]: unknown;
                 };
