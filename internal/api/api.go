@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -172,11 +171,8 @@ func (e *edge) serve(route exchange.Route) http.Handler {
 			op.fail(err)
 			return
 		}
-		if op.pass != nil { // what it has opened ends with it
-			var cancel context.CancelFunc
-			ctx, cancel = e.server.VMs.While(ctx, op.pass)
-			defer cancel()
-		}
+		ctx, cancel := e.whileAuthorized(ctx, op)
+		defer cancel()
 		if err := route.Handle(w, r.WithContext(ctx)); err != nil {
 			op.fail(err)
 		}

@@ -34,6 +34,8 @@ type operation struct {
 	caller exchange.Caller
 	// pass is the credential of a virtual machine that was shown in place of a key; nil for none.
 	pass *vms.Pass
+	// ticket is the ticket that the request redeemed; nil for none.
+	ticket *ticket
 	// project is whom the operation is about.
 	project sandbox.Project
 	err     error

@@ -86,6 +86,9 @@ func (op *operation) byTicket() (bool, error) {
 	if !takesTickets(op.pattern) {
 		return false, nil
 	}
+	if op.ticket != nil { // an open connection is authorized again
+		return true, op.identifyTicketHolder()
+	}
 	q, err := url.ParseQuery(op.request.URL.RawQuery)
 	if err != nil || !q.Has(ticketParam) {
 		return false, nil //nolint:nilerr // whoever reads the query refuses it
@@ -94,7 +97,26 @@ func (op *operation) byTicket() (bool, error) {
 	if !good {
 		return true, fmt.Errorf("%w: this ticket was used before, or is over, or is for something else: each is good once, within %v", exchange.ErrUnauthenticated, ticketLife)
 	}
+	op.ticket = &t
+	return true, op.identifyTicketHolder()
+}
+
+// identifyTicketHolder identifies the caller as the one who requested the ticket, provided that its key, session or credential is still valid.
+func (op *operation) identifyTicketHolder() error {
+	t, server := op.ticket, op.edge.server
+	key, valid := t.key, true
+	switch {
+	case t.pass != nil:
+		valid = server.VMs.Valid(t.pass)
+	case key.ID != localKeyID:
+		var err error
+		key, err = server.Members.ValidKey(key.ID)
+		valid = err == nil
+	}
+	if !valid {
+		return fmt.Errorf("%w: the key, session or credential that requested this ticket is no longer valid", exchange.ErrUnauthenticated)
+	}
 	op.request.Header.Set(client.ProjectHeader, t.project)
 	op.pass = t.pass
-	return true, op.identify(t.key)
+	return op.identify(key)
 }

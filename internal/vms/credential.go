@@ -154,13 +154,19 @@ func (vs *VMs) good(id sandbox.VMID, hash string) (sandbox.VMCredential, sandbox
 	return v.Credentials[at], v, true
 }
 
+// Valid reports whether a credential is neither revoked nor expired. It reads memory only.
+func (vs *VMs) Valid(p *Pass) bool {
+	_, _, ok := vs.good(p.VM.ID, p.Credential.Hash)
+	return ok
+}
+
 // While returns a context that ends soon after a credential, for what it has opened.
 func (vs *VMs) While(ctx context.Context, p *Pass) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithDeadline(ctx, p.Credential.ExpiresAt)
 	go func() {
 		defer cancel()
 		for retry.Wait(ctx, passCheck) {
-			if _, _, ok := vs.good(p.VM.ID, p.Credential.Hash); !ok {
+			if !vs.Valid(p) {
 				return
 			}
 		}

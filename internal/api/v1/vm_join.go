@@ -68,6 +68,7 @@ func joinSocket(w http.ResponseWriter, r *http.Request, open func(context.Contex
 	if err != nil {
 		return nil // it has answered
 	}
+	defer func() { _ = c.CloseNow() }() // unless it was closed normally
 	conn := websocket.NetConn(ctx, c, websocket.MessageBinary)
 	go func() {
 		defer cancel() // whoever has left needs no more of what is printed

@@ -1,0 +1,69 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/access"
+	"github.com/cloister-dev/cloister/internal/api/exchange"
+	"github.com/cloister-dev/cloister/internal/sandbox"
+)
+
+// recheckEvery is how often an open connection is authorized again. Revocation must take effect within 5 seconds.
+const recheckEvery = 2 * time.Second
+
+// streams reports whether the caller can keep an authenticated operation open: a WebSocket, an event stream, a download or a file upload.
+// Other changes run to completion, even if they revoke the caller's own key.
+func (e *edge) streams(op *operation) bool {
+	if takesVolumeToken(op.pattern) || op.pattern == "PUT /v1/sandboxes/{id}/files" {
+		return true
+	}
+	return op.request.Method == http.MethodGet && e.needOf(op) != access.Public
+}
+
+// whileAuthorized returns a context that is canceled soon after the caller loses the permission for the operation.
+func (e *edge) whileAuthorized(ctx context.Context, op *operation) (context.Context, context.CancelFunc) {
+	if op.pass != nil {
+		return e.server.VMs.While(ctx, op.pass)
+	}
+	if !e.streams(op) {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(recheckEvery, func() { // most requests finish first, and need no goroutine
+		defer cancel()
+		tick := time.NewTicker(recheckEvery)
+		defer tick.Stop()
+		for !e.revoked(op) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+			}
+		}
+	})
+	return ctx, func() { timer.Stop(); cancel() }
+}
+
+// revoked reports whether the request would be denied now. It reads memory only, and does not ask the authorization callback.
+func (e *edge) revoked(op *operation) bool {
+	r := *op.request // not Clone, which reads the trailers while the handler may be receiving them
+	r.Header = r.Header.Clone()
+	again := &operation{edge: e, request: &r, pattern: op.pattern, ticket: op.ticket}
+	if takesVolumeToken(op.pattern) {
+		return again.byVolumeToken() != nil
+	}
+	if err := e.authenticate(again); err != nil {
+		return errors.Is(err, exchange.ErrUnauthenticated) || errors.Is(err, sandbox.ErrDenied)
+	}
+	if e.authorize(again) != nil {
+		return true
+	}
+	if e.needOf(op).AboutCluster() || again.may.May(access.RuleCluster) {
+		return false
+	}
+	// A session that has lost its role in one project falls back to another, where it may still be authorized.
+	return again.elsewhere() != nil || again.key.Project != op.project
+}
