@@ -20,6 +20,17 @@ var resources = map[string]string{
 	"default-templates": "templates", "unstable": "usage", "watch": "",
 }
 
+// alsoNeeded lists the routes that copy an existing resource. They both read it and create something, so they need a second grant.
+//
+//nolint:gochecknoglobals // a table, never written
+var alsoNeeded = map[string]access.Action{
+	"POST /v1/sandboxes/{id}/fork":      {Verb: "use", Resource: "sandboxes"},
+	"POST /sandboxes/{id}/fork":         {Verb: "use", Resource: "sandboxes"},
+	"POST /v1/sandboxes/{id}/snapshots": {Verb: "use", Resource: "sandboxes"},
+	"POST /sandboxes/{id}/snapshots":    {Verb: "use", Resource: "sandboxes"},
+	"POST /v1/vms/{id}/duplicate":       {Verb: "create", Resource: "vms"},
+}
+
 // actions are what the operations do, by their names.
 func actions() map[string]access.Action {
 	out := make(map[string]access.Action)
@@ -84,6 +95,15 @@ func (op *operation) May(path, project string) bool {
 	other := &operation{edge: op.edge, request: ask, pattern: pattern}
 	_, err := op.edge.admit(other) // which records nothing: nobody has done anything
 	return pattern != "" && err == nil
+}
+
+// Require denies a caller who has neither the grant nor a role that includes it.
+func (op *operation) Require(verb, resource string) error {
+	act := access.Action{Verb: verb, Resource: resource}
+	if op.edge.mayDo(op, act.Needs(), act) {
+		return nil
+	}
+	return sandbox.Deniedf("this request also needs the grant %s in the project %s, or a role that includes it", act, op.key.Project)
 }
 
 // granted reports whether grants let the caller do this one thing where a role does not, and gives the operation the right that it needs.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/clustertest"
+	"github.com/cloister-dev/cloister/internal/controlplane"
 	"github.com/cloister-dev/cloister/internal/people"
 	"github.com/cloister-dev/cloister/internal/sandbox"
 )
@@ -115,6 +116,49 @@ func TestKeysThatMayOneThing(t *testing.T) {
 	for _, body := range []string{`{"name":"d","may":["create:keys"]}`, `{"name":"d","role":"none"}`, `{"name":"d","may":["x"]}`} {
 		if w := owner.do("POST", "/v1/keys", body); w.Code != http.StatusBadRequest {
 			t.Errorf("%s: %d %s", body, w.Code, w.Body)
+		}
+	}
+}
+
+func TestGrantShowsOnlyItsOwnTokens(t *testing.T) {
+	c := clustertest.NewCluster(t, func(cfg *controlplane.Config) { cfg.VMs = newOneVM() })
+	admin := &caller{handler: c.Handler(), key: c.Key(t)}
+	admin.ok(t, "POST", "/v1/volumes", `{"name":"data"}`)
+	paths := map[string]string{"sandboxes": "/v1/sandboxes/" + admin.create(t, `{"templateID":"base"}`), "volumes": "/v1/volumes/data", "vms": "/v1/vms/web"}
+	for granted := range paths {
+		_, key := admin.newKey(t, `{"name":"a","role":"viewer","may":["use:`+granted+`"]}`)
+		for resource, path := range paths {
+			if body := key.ok(t, "GET", path, "").Body.String(); strings.Contains(body, `token":`) != (resource == granted) {
+				t.Errorf("GET %s with use:%s: %s", path, granted, body)
+			}
+		}
+	}
+}
+
+func TestReachingExistingDataNeedsBothGrants(t *testing.T) {
+	c := clustertest.NewCluster(t, nil)
+	admin := &caller{handler: c.Handler(), key: c.Key(t)}
+	const network = `"metadata":{"cloister.dev/network":"net"}`
+	for _, tt := range []struct{ path, body, first, second string }{
+		{"/v1/sandboxes/" + absent + "/fork", `{}`, "create:sandboxes", "use:sandboxes"},
+		{"/sandboxes/" + absent + "/fork", `{}`, "create:sandboxes", "use:sandboxes"},
+		{"/v1/sandboxes/" + absent + "/snapshots", `{}`, "create:snapshots", "use:sandboxes"},
+		{"/sandboxes/" + absent + "/snapshots", `{}`, "create:snapshots", "use:sandboxes"},
+		{"/v1/sandboxes", `{"volumes":[{"volume":"data","path":"/data"}]}`, "create:sandboxes", "use:volumes"},
+		{"/v2/sandboxes", `{"templateID":"base","volumeMounts":[{"name":"data","path":"/data"}]}`, "create:sandboxes", "use:volumes"},
+		{"/sandboxes", `{"templateID":"base",` + network + `}`, "create:sandboxes", "use:networks"},
+		{"/v1/sandboxes", `{` + network + `}`, "create:sandboxes", "use:networks"},
+		{"/v1/vms", `{"name":"a",` + network + `}`, "create:vms", "use:networks"},
+		{"/v1/volumes", `{"name":"copy","from":"data"}`, "create:volumes", "use:volumes"},
+		{"/v1/vms/web/duplicate", `{"name":"copy"}`, "use:vms", "create:vms"},
+	} {
+		_, one := admin.newKey(t, text(t, client.CreateKey{Name: "one", May: []string{tt.first}}))
+		if w := one.do("POST", tt.path, tt.body); w.Code != http.StatusForbidden || !strings.Contains(w.Body.String(), tt.second) {
+			t.Errorf("POST %s with %s alone: %d %s", tt.path, tt.first, w.Code, w.Body)
+		}
+		_, both := admin.newKey(t, text(t, client.CreateKey{Name: "both", May: []string{tt.first, tt.second}}))
+		if w := both.do("POST", tt.path, tt.body); w.Code == http.StatusForbidden {
+			t.Errorf("POST %s with both grants: %d %s", tt.path, w.Code, w.Body)
 		}
 	}
 }

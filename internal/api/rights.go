@@ -141,7 +141,10 @@ func (e *edge) authorize(op *operation) error {
 	}
 	n := e.needOf(op)
 	if op.may.May(n) || e.granted(op, n) {
-		op.caller.Opens = !op.may.May(access.UseProject) && e.mayDo(op, access.UseProject, access.Action{Verb: "use", Resource: "sandboxes"})
+		op.caller.Opens = !op.may.May(access.UseProject) && e.mayDo(op, access.UseProject, access.Action{Verb: "use", Resource: e.actions[op.pattern].Resource})
+		if also, ok := alsoNeeded[op.pattern]; ok {
+			return op.Require(also.Verb, also.Resource)
+		}
 		return nil
 	}
 	if n == access.Self {

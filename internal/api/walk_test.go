@@ -110,7 +110,8 @@ func TestEachGrantOpensItsRoutes(t *testing.T) {
 			method, target, body := nothing.aim(r.Pattern)
 			w := ada.do(method, target, body)
 			open := w.Code != http.StatusForbidden
-			if want := access.Allows([]string{grant}, api.ActionOf(r.Pattern, r.Needs)); open != want {
+			copies := strings.HasSuffix(r.Pattern, "sandboxes/{id}/fork") || strings.HasSuffix(r.Pattern, "sandboxes/{id}/snapshots") // these need two grants
+			if want := access.Allows([]string{grant}, api.ActionOf(r.Pattern, r.Needs)) && !copies; open != want {
 				t.Errorf("%s with %s: %d %s", r.Pattern, grant, w.Code, w.Body)
 			}
 			opened[r.Pattern] = opened[r.Pattern] || open

@@ -39,6 +39,9 @@ func (s *server) create(w http.ResponseWriter, r *http.Request, timeout int64) e
 	if err != nil {
 		return err
 	}
+	if err := exchange.CallerOf(r).CheckAttachments(len(req.Volumes), req.Metadata); err != nil {
+		return err
+	}
 	req.IdempotencyKey, req.By = r.Header.Get("Idempotency-Key"), exchange.CallerOf(r).KeyID
 	box, err := s.Control.Create(r.Context(), req)
 	if err != nil {

@@ -22,13 +22,15 @@ type Caller struct {
 	// User is whose the key is, and ExpiresAt when it ends; both are zero for most. What the caller makes has no more.
 	User      sandbox.UserRef
 	ExpiresAt time.Time
-	// Session is set for who has signed in, Opens for who was let use sandboxes beyond the role.
+	// Session is set for who has signed in, Opens for who has the grant to use the route's own type of resource.
 	Session, Opens bool
 	// Workshop and Participant name the place in a workshop that the caller has; both are empty for everybody else.
 	Workshop, Participant string
 	// Rights say what else the caller may read, and let others do so, once and soon, who have the ticket.
 	Rights interface {
 		May(path, project string) bool
+		// Require returns ErrDenied unless the caller has the grant, or a role that includes it.
+		Require(verb, resource string) error
 		Ticket(paths ...string) (ticket string, until time.Time, err error)
 	}
 	// Made is what the request has made, for its log line and the audit record; About is what it is about where its path does not say.
@@ -81,8 +83,21 @@ func (c Caller) Key() string {
 	return c.KeyID
 }
 
-// Uses reports whether the caller may use sandboxes, and so learn what opens them.
+// Uses reports whether the caller may use the route's type of resource, and therefore read its tokens.
 func (c Caller) Uses() bool { return c.Opens || c.Role.Covers(sandbox.KeySandboxes) }
+
+// CheckAttachments denies a new sandbox or VM that mounts volumes, or whose metadata names a network, unless the caller may use these.
+func (c Caller) CheckAttachments(volumes int, metadata map[string]string) error {
+	if volumes > 0 {
+		if err := c.Rights.Require("use", "volumes"); err != nil {
+			return err
+		}
+	}
+	if metadata[sandbox.KeyNetwork] != "" {
+		return c.Rights.Require("use", "networks")
+	}
+	return nil
+}
 
 type callerKey struct{}
 

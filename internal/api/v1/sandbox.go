@@ -76,6 +76,9 @@ func (s *server) createSandbox(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if err := exchange.CallerOf(r).CheckAttachments(len(body.Volumes), body.Metadata); err != nil {
+		return err
+	}
 	box, err := s.Control.Create(r.Context(), control.CreateRequest{
 		Template: body.Template, Metadata: body.Metadata, Env: body.Env, Timeout: life,
 		Resources: sandbox.Resources(body.Resources), Secure: true,

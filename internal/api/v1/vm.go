@@ -48,6 +48,9 @@ func (s *server) createVM(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	exchange.Tried(r, body.Name)
+	if err := exchange.CallerOf(r).CheckAttachments(0, body.Metadata); err != nil {
+		return err
+	}
 	first := sandbox.FirstBoot{User: cmp.Or(body.User, defaultVMUser), SSHKeys: body.SSHKeys, UserData: body.UserData}
 	password, err := vms.NewPassword(&first, !body.NoPassword)
 	if err != nil {
@@ -125,6 +128,9 @@ func (s *server) duplicateVM(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	exchange.Tried(r, body.Name)
+	if err := exchange.CallerOf(r).CheckAttachments(0, body.Metadata); err != nil {
+		return err
+	}
 	v, err := s.VMs.Duplicate(r.Context(), r.PathValue("id"), &vms.Request{
 		Name: body.Name, Node: body.Node, Placement: body.Placement, Off: body.Off, Metadata: body.Metadata, By: exchange.CallerOf(r).Key(),
 	})

@@ -32,6 +32,11 @@ func (s *server) createVolume(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	exchange.Tried(r, body.Name)
+	if body.From != "" { // the copy contains the files of the source
+		if err := exchange.CallerOf(r).Rights.Require("use", "volumes"); err != nil {
+			return err
+		}
+	}
 	v, err := s.Storage.Create(r.Context(), storage.Request{
 		Name: body.Name, Class: body.Class, SizeBytes: body.SizeBytes, Shared: body.Shared, From: body.From, Snapshot: body.Snapshot, By: exchange.CallerOf(r).Key(),
 	})
