@@ -175,6 +175,8 @@ func (s *store) Keys(context.Context) ([]member.Key, error) { return nil, s.refu
 
 func (*store) KeyByID(string) (member.Key, bool) { return member.Key{}, false }
 
+func (*store) UserKeys(sandbox.UserRef) []member.Key { return nil }
+
 func (s *store) CreateKey(context.Context, member.KeyRequest) (member.Key, string, error) {
 	return member.Key{}, "", s.refuse("keys are")
 }

@@ -142,10 +142,7 @@ func (e *edge) authorize(op *operation) error {
 	n := e.needOf(op)
 	if op.may.May(n) || e.granted(op, n) {
 		op.caller.Opens = !op.may.May(access.UseProject) && e.mayDo(op, access.UseProject, access.Action{Verb: "use", Resource: e.actions[op.pattern].Resource})
-		if also, ok := alsoNeeded[op.pattern]; ok {
-			return op.Require(also.Verb, also.Resource)
-		}
-		return nil
+		return e.checkPreconditions(op)
 	}
 	if n == access.Self {
 		return sandbox.Deniedf("this API key has the role %s, and %s is for users who have signed in: `cloister login`", op.key.Role, op.pattern)
@@ -165,6 +162,21 @@ func (e *edge) authorize(op *operation) error {
 	}
 	role := n.KeyRole()
 	return sandbox.Deniedf("this API key has the role %s, and %s needs %s: `cloister key create NAME --role %s` makes one that may", op.key.Role, op.pattern, orMore(role), role)
+}
+
+// checkPreconditions checks what some routes need in addition to their entry in the table of rights.
+func (e *edge) checkPreconditions(op *operation) error {
+	if also, ok := alsoNeeded[op.pattern]; ok {
+		return op.Require(also.Verb, also.Resource)
+	}
+	if !op.key.Session || e.actions[op.pattern] != (access.Action{Verb: "create", Resource: "keys"}) {
+		return nil
+	}
+	// Every account of an identity provider can sign in, so a session alone is not enough to create keys.
+	if u, _ := e.server.People.Find(op.key.User); u.Role == "" && u.Projects[op.key.Project] == "" {
+		return sandbox.Deniedf("user %s has no role in any project and cannot create API keys: ask a project owner or an administrator for a role", u.Name)
+	}
+	return nil
 }
 
 // refuseUser says which role a user lacks, and who gives it; nil where it is the key that may do less than its user.

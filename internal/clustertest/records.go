@@ -250,6 +250,13 @@ func (r *Records) KeyByID(id string) (member.Key, bool) {
 	return k, ok
 }
 
+// UserKeys implements member's interface.
+func (r *Records) UserKeys(u sandbox.UserRef) []member.Key {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(r.keys)), func(k member.Key) bool { return k.User != u })
+}
+
 // RenameKey implements control's interface.
 func (r *Records) RenameKey(_ context.Context, id, name string) (member.Key, error) {
 	r.mu.Lock()

@@ -165,6 +165,16 @@ func (k keyring) KeyByID(id string) (member.Key, bool) {
 	return keyInfo(kept), ok
 }
 
+// UserKeys finds the keys and sessions of a user in memory.
+func (k keyring) UserKeys(u sandbox.UserRef) []member.Key {
+	kept := k.store.UserKeys(u)
+	out := make([]member.Key, 0, len(kept))
+	for _, one := range kept {
+		out = append(out, keyInfo(one))
+	}
+	return out
+}
+
 // RenameKey gives a key another name.
 func (k keyring) RenameKey(ctx context.Context, id, name string) (member.Key, error) {
 	kept, err := k.store.RenameKey(ctx, id, name)

@@ -17,6 +17,8 @@ type KeyRecords interface {
 	Keys(ctx context.Context) ([]Key, error)
 	// KeyByID reads memory only. It also returns expired keys, and may leave LastUsedAt zero.
 	KeyByID(id string) (Key, bool)
+	// UserKeys returns the keys and sessions of a user in no particular order, under the same conditions as KeyByID.
+	UserKeys(u sandbox.UserRef) []Key
 	RenameKey(ctx context.Context, id, name string) (Key, error)
 	RevokeKey(ctx context.Context, id string) error
 }
@@ -107,7 +109,8 @@ type KeyRequest struct {
 // maxLine bounds how many keys one can come of: the whole line is in the record of each.
 const maxLine = 16
 
-// CreateKey makes a key of the operation's project and returns it with its secret, which can never be seen again. Errors: ErrInvalid.
+// CreateKey makes a key of the operation's project and returns it with its secret, which can never be seen again.
+// Errors: ErrInvalid, ErrConflict if the user has too many keys.
 func (ms *Members) CreateKey(ctx context.Context, req KeyRequest) (Key, string, error) {
 	name, err := keyName(req.Name)
 	if err != nil {
@@ -122,6 +125,13 @@ func (ms *Members) CreateKey(ctx context.Context, req KeyRequest) (Key, string, 
 	}
 	if !req.ExpiresAt.IsZero() && !time.Now().Before(req.ExpiresAt) {
 		return Key{}, "", sandbox.Invalidf("key %q would end before it begins", name)
+	}
+	if (req.User != sandbox.UserRef{}) {
+		ms.userKeys.Lock()
+		defer ms.userKeys.Unlock()
+		if err := ms.checkKeyLimit(ctx, req.User); err != nil {
+			return Key{}, "", err
+		}
 	}
 	req.Name, req.Role, req.Project = name, role, sandbox.ScopeOf(ctx).Project()
 	k, secret, err := ms.keys.CreateKey(ctx, req)

@@ -2,6 +2,7 @@
 package member
 
 import (
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/catalog"
@@ -30,6 +31,8 @@ type Members struct {
 	keys     KeyRecords
 	joining  *joining
 	sources  []AccessSource
+	// userKeys is held while a key of a user is counted and stored, so that concurrent requests cannot exceed the limit.
+	userKeys sync.Mutex
 }
 
 // New returns the members of a cluster.

@@ -33,11 +33,7 @@ func (ms *Members) StartSession(ctx context.Context, u sandbox.UserRef, from san
 	host, _, _ := net.SplitHostPort(from.Address)
 	from.Address = cmp.Or(host, from.Address)
 	from.Client = strings.ToValidUTF8(from.Client[:min(len(from.Client), maxClient)], "")
-	all, err := ms.Sessions(ctx, u)
-	if err != nil {
-		return Key{}, "", err
-	}
-	for i, k := range all {
+	for i, k := range sessionsAmong(ms.keys.UserKeys(u), u) {
 		if i >= maxSessions-1 || time.Now().After(k.ExpiresAt) {
 			if err := ms.keys.RevokeKey(ctx, k.ID); err != nil && !errors.Is(err, sandbox.ErrNotFound) {
 				return Key{}, "", err
@@ -50,9 +46,14 @@ func (ms *Members) StartSession(ctx context.Context, u sandbox.UserRef, from san
 // Sessions returns a user's sessions, the newest first.
 func (ms *Members) Sessions(ctx context.Context, u sandbox.UserRef) ([]Key, error) {
 	all, err := ms.keys.Keys(ctx)
-	all = slices.DeleteFunc(slices.Clone(all), func(k Key) bool { return !k.Session || k.User != u })
-	slices.SortStableFunc(all, func(a, b Key) int { return b.CreatedAt.Compare(a.CreatedAt) })
-	return all, err
+	return sessionsAmong(all, u), err
+}
+
+// sessionsAmong returns the user's sessions among the keys, the newest first.
+func sessionsAmong(keys []Key, u sandbox.UserRef) []Key {
+	keys = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !k.Session || k.User != u })
+	slices.SortStableFunc(keys, func(a, b Key) int { return b.CreatedAt.Compare(a.CreatedAt) })
+	return keys
 }
 
 // EndSession ends one of a user's sessions at once, or all of them where id is "all". Errors: ErrNotFound.

@@ -179,6 +179,9 @@ func (kr *KeyRecords) KeyByHash(hash string) (Key, error) {
 // KeyByID returns a key or session, including an expired one. It reads memory only, and does not fill in LastUsedAt.
 func (kr *KeyRecords) KeyByID(id string) (Key, bool) { return kr.cache.lookupID(id) }
 
+// UserKeys returns the keys and sessions of a user in no particular order. Otherwise it is like KeyByID.
+func (kr *KeyRecords) UserKeys(u sandbox.UserRef) []Key { return kr.cache.lookupUser(u) }
+
 // hashesOf are those under which a key can be kept.
 func hashesOf(hash string) []string {
 	return []string{hash, ofProject + hash, limited + hash, granted + hash}

@@ -40,3 +40,24 @@ func TestLimitedKeys(t *testing.T) {
 		t.Errorf("after its end: %v", err)
 	}
 }
+
+func TestKeyLookupsFollowRevocation(t *testing.T) {
+	s := fresh(t)
+	ada := sandbox.UserRef{Name: "ada", ID: "u1"}
+	made, err := s.CreateKey(t.Context(), Key{Hash: "h1", User: ada})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.CreateKey(t.Context(), Key{Hash: "h2", User: sandbox.UserRef{Name: "ada", ID: "u2"}}); err != nil {
+		t.Fatal(err)
+	}
+	if k, ok := s.KeyByID(made.ID); !ok || k.User != ada || len(s.UserKeys(ada)) != 1 {
+		t.Errorf("by ID: %+v, %v; by user: %+v", k, ok, s.UserKeys(ada))
+	}
+	if err := s.RevokeKey(t.Context(), made.ID); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := s.KeyByID(made.ID); ok || len(s.UserKeys(ada)) != 0 {
+		t.Error("a revoked key is still found")
+	}
+}

@@ -3,6 +3,8 @@ package store
 import (
 	"sync"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/sandbox"
 )
 
 // keyCache holds every key by hash. Writers on this server apply their change at once; the watch repeats it later,
@@ -47,6 +49,18 @@ func (c *keyCache) lookupID(id string) (Key, bool) {
 	defer c.mu.RUnlock()
 	hash, ok := c.hashes[id]
 	return c.byHash[hash].Value, ok
+}
+
+func (c *keyCache) lookupUser(u sandbox.UserRef) []Key {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	var out []Key
+	for _, r := range c.byHash {
+		if r.Value.User == u {
+			out = append(out, r.Value)
+		}
+	}
+	return out
 }
 
 // reset replaces everything up to revision.
