@@ -17,7 +17,7 @@ import (
 // withFactor turns a second factor on for who has signed in, and returns what codes are made of.
 func withFactor(t *testing.T, as *caller) []byte {
 	t.Helper()
-	uri, err := url.Parse(decode[client.SecondFactor](t, as.do("POST", "/v1/second-factor", "")).URI)
+	uri, err := url.Parse(decode[client.SecondFactor](t, as.do("POST", "/v1/second-factor", `{"password":"`+password+`"}`)).URI)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,4 +243,24 @@ func TestChosenPasswordIsTheUsersOwnLine(t *testing.T) {
 			t.Errorf("%s: %d %s", body, w.Code, w.Body)
 		}
 	}
+}
+
+func TestSecondFactorNeedsThePassword(t *testing.T) {
+	c, admin := newCaller(t)
+	person(t, admin, client.CreateUser{Name: "ada", Role: "member"})
+	ada := admin.login(t, "ada")
+	ada.expect(t, http.StatusBadRequest, "POST", "/v1/second-factor", "")
+	ada.expect(t, http.StatusForbidden, "POST", "/v1/second-factor", `{"password":"a wrong guess"}`)
+	if u, _ := c.Records.User("ada"); u.SecondFactor != nil {
+		t.Error("a session alone started to set up a second factor")
+	}
+	throttled := false
+	for range 10 {
+		throttled = throttled || ada.do("POST", "/v1/second-factor", `{"password":"a wrong guess"}`).Code == http.StatusTooManyRequests
+	}
+	if !throttled {
+		t.Error("wrong guesses are not throttled")
+	}
+	passwordless := admin.with(signedIn(t, c, "bob", "member", ""))
+	passwordless.expect(t, http.StatusConflict, "POST", "/v1/second-factor", `{"password":"anything"}`)
 }

@@ -122,7 +122,7 @@ func TestSecondFactor(t *testing.T) {
 	}
 	s, _ := signIn("")
 	ada := &caller{handler: handler, key: s.Token}
-	f := decode[client.SecondFactor](t, ada.do("POST", "/v1/second-factor", ""))
+	f := decode[client.SecondFactor](t, ada.do("POST", "/v1/second-factor", `{"password":"`+password+`"}`))
 	uri, err := url.Parse(f.URI)
 	if err != nil {
 		t.Fatal(err)

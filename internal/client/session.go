@@ -56,6 +56,12 @@ type FactorCode struct {
 	Code string `json:"code"`
 }
 
+// BeginSecondFactor is the body of POST /v1/second-factor.
+type BeginSecondFactor struct {
+	// Password is the user's current password.
+	Password string `json:"password"`
+}
+
 // SecondFactor answers POST /v1/second-factor.
 type SecondFactor struct {
 	// URI is what an app for codes reads, as text or as a picture.
@@ -132,9 +138,9 @@ func sessionsPath(user string) string {
 }
 
 // BeginSecondFactor returns what the caller's app for codes needs.
-func (p People) BeginSecondFactor(ctx context.Context) (SecondFactor, error) {
+func (p People) BeginSecondFactor(ctx context.Context, password string) (SecondFactor, error) {
 	var out SecondFactor
-	_, err := p.client.call(ctx, http.MethodPost, "/v1/second-factor", nil, &out)
+	_, err := p.client.call(ctx, http.MethodPost, "/v1/second-factor", BeginSecondFactor{Password: password}, &out)
 	return out, err
 }
 

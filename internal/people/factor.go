@@ -89,9 +89,13 @@ func errCode() error {
 	return sandbox.Deniedf("this code is wrong, or was used already: wait for the next one")
 }
 
-// BeginFactor returns the address that an app for codes reads, as text or as a picture. Codes are asked for after ConfirmFactor. Errors: ErrConflict
-// where there is a second factor.
-func (ps *People) BeginFactor(ctx context.Context, ref sandbox.UserRef) (string, error) {
+// BeginFactor returns the address that an app for codes reads, as text or as a picture. Codes are asked for after ConfirmFactor. It needs the
+// user's password, so that a stolen session cannot lock the user out; address is as in Attempt.
+// Errors: ErrConflict if the user has a second factor or no password; ErrInvalid or ErrDenied for the password; *SlowedError; ErrExhausted.
+func (ps *People) BeginFactor(ctx context.Context, ref sandbox.UserRef, password, address string) (string, error) {
+	if err := ps.confirmPassword(ctx, ref, password, address); err != nil {
+		return "", err
+	}
 	var secret []byte
 	_, err := ps.own(ctx, ref, func(u *sandbox.User) error {
 		if u.SecondFactor != nil && u.SecondFactor.On {
@@ -106,6 +110,26 @@ func (ps *People) BeginFactor(ctx context.Context, ref sandbox.UserRef) (string,
 	}
 	q := url.Values{"secret": {base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(secret)}, "issuer": {"Cloister"}}
 	return "otpauth://totp/Cloister:" + url.PathEscape(ref.Name) + "?" + q.Encode(), nil
+}
+
+// confirmPassword checks the password of a user who is setting up a second factor. Wrong guesses are throttled as at sign-in.
+func (ps *People) confirmPassword(ctx context.Context, ref sandbox.UserRef, password, address string) error {
+	u, there := ps.Find(ref)
+	switch {
+	case !there:
+		return sandbox.NotFoundf("user %s was removed", ref.Name)
+	case u.PasswordHash == "":
+		return sandbox.Conflictf("you sign in through the identity provider, so this cluster never asks you for a code: set up a second factor at the provider")
+	case password == "":
+		return sandbox.Invalidf("your password is required to set up a second factor; if cloister did not ask for it, upgrade cloister or use the web console")
+	case len(password) > maxPassword:
+		return sandbox.Deniedf("the password is wrong")
+	}
+	right, err := ps.check(ctx, guess{u.Name, password, address}, u.PasswordHash)
+	if err == nil && !right {
+		return sandbox.Deniedf("the password is wrong")
+	}
+	return err
 }
 
 // ConfirmFactor turns the second factor on, for who shows a code of it, and returns the recovery codes, which are shown to nobody again. All sessions

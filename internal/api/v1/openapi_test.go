@@ -190,6 +190,7 @@ func TestOpenAPIMatchesWireTypes(t *testing.T) {
 		client.ProviderAnswer{},
 		client.Session{},
 		client.FactorCode{},
+		client.BeginSecondFactor{},
 		client.SecondFactor{},
 		client.RecoveryCodes{},
 		client.Project{},

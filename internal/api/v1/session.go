@@ -140,9 +140,13 @@ func (s *server) endUserSession(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *server) beginFactor(w http.ResponseWriter, r *http.Request) error {
-	uri, err := s.People.BeginFactor(r.Context(), exchange.CallerOf(r).User)
-	if err != nil {
+	var body client.BeginSecondFactor
+	if _, err := exchange.ReadOptional(w, r, &body); err != nil { // clients of version 0.2 send none, and get an explanation
 		return err
+	}
+	uri, err := s.People.BeginFactor(r.Context(), exchange.CallerOf(r).User, body.Password, r.RemoteAddr)
+	if err != nil {
+		return slowed(w, err)
 	}
 	return exchange.JSON(w, http.StatusOK, client.SecondFactor{URI: uri})
 }

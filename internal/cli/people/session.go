@@ -101,7 +101,7 @@ func (a peopleCommands) sessionFactor() *cobra.Command {
 	user, off := "", false
 	c := &cobra.Command{
 		Use: "second-factor", Short: "Have a code of an app asked for when you sign in, or no more",
-		Long: "Have a code of an app asked for when you sign in, beside the password. It shows what the app reads, in a terminal also as a picture for its camera, asks for a code, and\n" +
+		Long: "Have a code of an app asked for when you sign in, beside the password. It asks for your password, shows what the app reads, in a terminal also as a picture for its camera, asks for a code, and\n" +
 			"shows codes for the day on which the app is lost; your other sessions end. --off goes back to the password alone; administrators do\n" +
 			"that for others with --user.",
 		Args: command.Exactly(0, "no arguments"),
@@ -137,7 +137,11 @@ func (a peopleCommands) sessionFactor() *cobra.Command {
 
 // beginFactor shows what an app reads, and asks for the code that it makes of it.
 func (a peopleCommands) beginFactor(ctx context.Context, cn *reach.Conn, ask *asker) error {
-	f, err := cn.API.People().BeginSecondFactor(ctx)
+	password, err := ask.secret("Password: ")
+	if err != nil {
+		return err
+	}
+	f, err := cn.API.People().BeginSecondFactor(ctx, password)
 	if err != nil {
 		return cn.Check(err)
 	}

@@ -3153,6 +3153,11 @@ export interface components {
         FactorCode: {
             code: string;
         };
+        /** @description Confirms the user's identity before a second factor is set up. */
+        BeginSecondFactor: {
+            /** @description The user's current password. */
+            password: string;
+        };
         /** @description What an app for codes reads. */
         SecondFactor: {
             /** Format: uri */
@@ -9815,7 +9820,11 @@ export interface operations {
             path?: never;
             cookie?: never;
         };
-        requestBody?: never;
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BeginSecondFactor"];
+            };
+        };
         responses: {
             /** @description The answer. */
             200: {
@@ -9824,6 +9833,15 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["SecondFactor"];
+                };
+            };
+            /** @description What was wrong. */
+            400: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
                 };
             };
             /** @description What was wrong. */
@@ -9846,6 +9864,15 @@ export interface operations {
             };
             /** @description What was wrong. */
             409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Error"];
+                };
+            };
+            /** @description What was wrong. */
+            429: {
                 headers: {
                     [name: string]: unknown;
                 };

@@ -2,7 +2,6 @@ import { Button } from '@mantine/core'
 import { useState } from 'react'
 import { api, want } from '../../api/client'
 import { queries } from '../../api/queries'
-import { act } from '../../parts/act'
 import { Command } from '../../parts/copy'
 import { Once } from '../../parts/dialog'
 import { Form } from '../../parts/form'
@@ -17,24 +16,32 @@ export function Factor({ has }: { has: boolean }) {
   const [uri, setURI] = useState('')
   const [codes, setCodes] = useState<string[]>()
   const [removing, setRemoving] = useState(false)
-  const begin = async () => {
-    const got = await act({
-      done: t.settings.factorAdd,
-      command: 'cloister session second-factor',
-      run: () => want(api.POST('/v1/second-factor')),
-    })
-    if (got) setURI(got.answer.uri)
-  }
+  const [adding, setAdding] = useState(false)
   return (
     <Panel title={t.settings.factor}>
       <div className="form">
         <p className="soft">{has ? t.settings.factorOn : t.settings.factorOff}</p>
         <div>
-          <Button variant="default" onClick={() => (has ? setRemoving(true) : void begin())}>
+          <Button variant="default" onClick={() => (has ? setRemoving(true) : setAdding(true))}>
             {has ? t.settings.factorRemove : t.settings.factorAdd}
           </Button>
         </div>
       </div>
+      {adding && (
+        <Form
+          title={t.settings.factorAdd}
+          text={t.settings.factorPassword}
+          verb={t.settings.factorNext}
+          fields={[
+            { name: 'password', label: t.settings.password, kind: 'password', autoComplete: 'current-password', required: true },
+          ]}
+          run={values => want(api.POST('/v1/second-factor', { body: { password: values.password ?? '' } }))}
+          command={() => 'cloister session second-factor'}
+          done={t.settings.factorAdd}
+          after={made => setURI(made.uri)}
+          close={() => setAdding(false)}
+        />
+      )}
       {uri && (
         <Form
           title={t.settings.factorAdd}

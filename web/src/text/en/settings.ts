@@ -25,6 +25,8 @@ export const settings = {
   factorOn: 'Signing in takes a code of your app.',
   factorOff: 'Signing in takes the password alone.',
   factorAdd: 'Add a second factor',
+  factorPassword: 'Enter your password to confirm that it is you.',
+  factorNext: 'Continue',
   factorRemove: 'Remove it',
   factorText: 'Have an app for codes read this, or type the secret there. Then type the code that it shows.',
   factorPicture: 'The secret, for the camera of an app',
