@@ -143,7 +143,8 @@ func (vs *VMs) heard(ctx context.Context, id sandbox.NodeID, w *vmv1.Machine) {
 	n := vs.nodes[id]
 	if n == nil {
 		vs.mu.Unlock()
-		return // it is followed soon
+		vs.know(&f) // the node is not polled yet, but the VM already counts against its quota
+		return
 	}
 	before := &node{machines: map[sandbox.VMID]found{f.vm.ID: n.machines[f.vm.ID]}}
 	n.machines[f.vm.ID] = f

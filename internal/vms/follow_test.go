@@ -43,3 +43,13 @@ func TestNewsAtOnce(t *testing.T) {
 		t.Errorf("%d machines are known; want the %d that the node has", n, len(all.GetMachines()))
 	}
 }
+
+// TestQuotaCountsVMOfNewNode creates a VM in the second between a node's registration and the server's first poll of it.
+func TestQuotaCountsVMOfNewNode(t *testing.T) {
+	vs := &VMs{cluster: &cluster.Cluster{Quotas: quota.NewBook()}, cfg: Config{Records: noRecords{}}, nodes: map[sandbox.NodeID]*node{}}
+	vs.cluster.Quotas.Set("", sandbox.Quota{DiskBytes: 1 << 30})
+	vs.heard(t.Context(), "aaaaaa", &vmv1.Machine{Id: string(sandbox.NewVMID()), DiskBytes: 64 << 20})
+	if _, used := vs.cluster.Quotas.Of(""); used.DiskBytes != 64<<20 {
+		t.Errorf("the project uses %+v, want the VM's disk", used)
+	}
+}
