@@ -40,10 +40,10 @@ func (c *check) addresses() {
 }
 
 // tryScript ends with 3 where a sandbox does not reach one of its own network, and with 4 where it reaches one of another.
+// Nothing listens on port 9: the other sandbox answers with a reset, while a firewall rule drops the packet.
 const tryScript = `try() {
-	(exec 3<>/dev/tcp/$1/%d) 2>/dev/null & asks=$!
-	(sleep 1; kill $asks) >/dev/null 2>&1 &
-	wait $asks
+	answer=$( (exec 3<>/dev/tcp/$1/9) 2>&1 & asks=$!; (sleep 1; kill $asks) >/dev/null 2>&1 & wait $asks)
+	[[ $answer == *"Connection refused"* ]]
 }
 for a in %s; do try $a || exit 3; done
 for a in %s; do try $a && exit 4; done
@@ -72,7 +72,7 @@ func (r *Run) apart(ctx context.Context) []Violation {
 		}
 		b := asks[network]
 		callCtx, cancel := context.WithTimeout(ctx, bound)
-		err := r.user.run(callCtx, b, fmt.Sprintf(tryScript, guestPort, strings.Join(byNetwork[network], " "), strings.Join(strangers, " ")))
+		err := r.user.run(callCtx, b, fmt.Sprintf(tryScript, strings.Join(byNetwork[network], " "), strings.Join(strangers, " ")))
 		cancel()
 		if err != nil {
 			out = append(out, Violation{Rule: "network", ID: b.ID, Text: fmt.Sprintf("a sandbox of network %q, to %v and not to %v: %v", network, byNetwork[network], strangers, err)})

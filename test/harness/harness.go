@@ -93,7 +93,7 @@ func New(tb testing.TB, flags ...string) *Daemon {
 	d := &Daemon{Dir: dir, APIURL: "http://" + api, ProxyURL: "http://" + proxy, tb: tb, binary: Binary(tb), log: filepath.Join(dir, "test.log"), clients: map[[2]string]*client.Client{}}
 	d.Flags = slices.Concat([]string{
 		"--data-dir", filepath.Join(dir, "data"), "--api-addr", api, "--proxy-addr", proxy,
-		"--network-range", freeRange(tb),
+		"--network-range", FreeRange(tb),
 		"--cache-dir", cacheDir(tb), "--log-level", "debug",
 	}, smallPool(tb), flags)
 	if !slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--base-sources") }) {

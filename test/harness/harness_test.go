@@ -23,7 +23,7 @@ func TestFreeRange(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if got := freeRange(t); got == taken {
+	if got := FreeRange(t); got == taken {
 		t.Errorf("got %s, which is taken", got)
 	}
 }
@@ -34,7 +34,7 @@ func TestReservationsAreExclusive(t *testing.T) {
 	if a, b := FreeAddr(t), FreeAddr(t); a == b {
 		t.Errorf("got address %s twice", a)
 	}
-	if a, b := freeRange(t), freeRange(t); a == b {
+	if a, b := FreeRange(t), FreeRange(t); a == b {
 		t.Errorf("got range %s twice", a)
 	}
 }

@@ -76,15 +76,15 @@ func FreeAddr(tb testing.TB) string {
 
 const rangeCount = 64 * 16
 
-// rangeAt returns the nth address range that this process tries.
+// rangeAt returns the nth address range that this process tries. Labs, networks and tests with fixed ranges use 10.98.0.0 and above.
 func rangeAt(n int) string {
 	at := n + os.Getpid()*7
-	return fmt.Sprintf("10.%d.%d.0/20", 128+at%64, at/64%16*16)
+	return fmt.Sprintf("10.%d.%d.0/20", 32+at%64, at/64%16*16)
 }
 
-// freeRange reserves an address range until the test ends. It skips ranges in the host's nftables rules: a killed test run leaves
+// FreeRange reserves an address range until the test ends. It skips ranges in the host's nftables rules: a killed test run leaves
 // the rules of its nodes, and a daemon rejects a range that another node uses.
-func freeRange(tb testing.TB) string {
+func FreeRange(tb testing.TB) string {
 	tb.Helper()
 	rules, err := exec.CommandContext(tb.Context(), "nft", "list", "ruleset").Output()
 	if err != nil {

@@ -78,7 +78,7 @@ func askAlways(t *testing.T, proxy *harness.Machine, id string) func() int {
 	var asking sync.WaitGroup
 	failed := 0
 	asking.Go(func() {
-		for ctx.Err() == nil {
+		for ; ctx.Err() == nil; pause(ctx, 10*requestGap) { // each request hashes the workload's memory
 			if got, err := ask(ctx, proxy, id, "/held"); ctx.Err() == nil && (err != nil || !strings.HasPrefix(got, held())) {
 				t.Logf("a sandbox says %.100q, %v", got, err)
 				failed++

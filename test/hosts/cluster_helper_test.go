@@ -22,12 +22,14 @@ const (
 	workloadDir  = "testdata/workload"
 	workloadPort = "8000"
 	workloadMiB  = 32
+	// requestGap is the pause between the requests of a background client. Without it, the client takes every idle CPU cycle.
+	requestGap = 10 * time.Millisecond
 )
 
 // held is what a workload says that it holds, but for how often it was asked.
-func held() string {
+var held = sync.OnceValue(func() string {
 	return fmt.Sprintf("%x %q <nil>", sha256.Sum256(pattern(workloadMiB<<20)), "written before")
-}
+})
 
 // pattern is the workload's.
 func pattern(n int) []byte {
@@ -172,7 +174,7 @@ func trafficTo(t *testing.T, proxy *harness.Machine, id string, post, fresh bool
 	f.done.Go(func() {
 		h := proxy.HTTP()
 		defer h.CloseIdleConnections()
-		for ctx.Err() == nil {
+		for ; ctx.Err() == nil; pause(ctx, requestGap) {
 			began := time.Now()
 			path, body, want := "/ok", []byte(nil), "ok"
 			if post {

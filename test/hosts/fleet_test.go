@@ -327,7 +327,7 @@ func (n *name) keepAsking(t *testing.T, id string) *load {
 		l.done.Go(func() {
 			h := &http.Client{Transport: &http.Transport{DialContext: n.dial}}
 			defer h.CloseIdleConnections()
-			for ctx.Err() == nil {
+			for ; ctx.Err() == nil; pause(ctx, requestGap) {
 				_, err := send(ctx, h, id, "/ok", nil)
 				if ctx.Err() != nil {
 					return

@@ -53,4 +53,18 @@ func TestLaunchedAgain(t *testing.T) {
 		knows := machineOf(ctx, one)
 		return err == nil && strings.HasPrefix(n.Address, next+":") && len(knows.Peers) == 1 && strings.HasPrefix(knows.Peers[0].Address, next+":") && peers(&knows) == 1
 	})
+
+	// With --replace-token, the removed host's disk and the old token no longer admit it.
+	if out, code := two.CLI(t.Context(), "down"); code != 0 {
+		t.Fatalf("down: exit code %d, %s", code, out)
+	}
+	if out, code := try(t, one, "node", "rm", two.Name, "--force", "--replace-token"); code != 0 || !strings.Contains(out, "launch token replaced") {
+		t.Fatalf("node rm --replace-token: exit code %d, %s", code, out)
+	}
+	if out, _ := two.Launch(t.Context(), append(settings, "2", one.Addr.String())...); strings.Contains(out, "is ready") {
+		t.Errorf("the removed host joined with the old token: %s", out)
+	}
+	if nodes, err := c.Client().Nodes(t.Context()); err != nil || len(nodes) != 1 {
+		t.Errorf("%d nodes, %v; want only the server's", len(nodes), err)
+	}
 }

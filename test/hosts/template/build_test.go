@@ -33,6 +33,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/journal"
 	"github.com/cloister-dev/cloister/internal/overlay"
 	"github.com/cloister-dev/cloister/internal/sandbox"
+	"github.com/cloister-dev/cloister/test/harness"
 )
 
 const (
@@ -98,7 +99,7 @@ func start(t *testing.T) *node {
 	must(t, err)
 	resolvers := []netip.Addr{netip.MustParseAddr("9.9.9.9")}
 	nets, err := guestnet.New(guestnet.Config{
-		Range: netip.MustParsePrefix("10.151.0.0/20"), Name: string(jr.NodeID()), Resolvers: resolvers, MaxConnections: 1024, Logger: log,
+		Range: netip.MustParsePrefix(harness.FreeRange(t)), Name: string(jr.NodeID()), Resolvers: resolvers, MaxConnections: 1024, Logger: log,
 	})
 	must(t, err)
 	between, err := overlay.New(overlay.Config{Manager: nets, Dir: dir})
