@@ -20,10 +20,10 @@ func heartbeats(t *testing.T, c *clustertest.Cluster, d time.Duration, nodes ...
 
 // interruptRecovery starts the recovery of a paused sandbox on its replica's holder. The holder goes offline before it has
 // received the sandbox, and the sandbox's original node comes back.
-func interruptRecovery(t *testing.T) (c *clustertest.Cluster, holder, third *clustertest.Node, box sandbox.Sandbox) {
+func interruptRecovery(t *testing.T) (c *clustertest.Cluster, holderAndThird [2]*clustertest.Node, box sandbox.Sandbox) {
 	t.Helper()
 	c, others, box := guarded(t)
-	holder, third = others[0], others[1]
+	holder, third := others[0], others[1]
 	if len(holder.Replicas()) == 0 {
 		holder, third = third, holder
 	}
@@ -37,13 +37,14 @@ func interruptRecovery(t *testing.T) (c *clustertest.Cluster, holder, third *clu
 	holder.FailOn("Receive", clustertest.Fault{})
 	c.Join(t, c.Node)
 	silent(t, c, holder, 5*time.Second, c.Node, third)
-	return c, holder, third, box
+	return c, [2]*clustertest.Node{holder, third}, box
 }
 
 // TestResumeWaitsForInterruptedRecovery checks that the original node does not resume a sandbox that was assigned to another node.
 func TestResumeWaitsForInterruptedRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, holder, third, box := interruptRecovery(t)
+		c, others, box := interruptRecovery(t)
+		holder, third := others[0], others[1]
 		if _, _, err := c.Control.Connect(t.Context(), box.ID, hour()); !errors.Is(err, sandbox.ErrUnavailable) {
 			t.Errorf("resume while the assigned node is offline: %v, want ErrUnavailable", err)
 		}
@@ -64,7 +65,8 @@ func TestRecoveryFallsBackToOriginalNode(t *testing.T) {
 	for _, fault := range []string{"", "Depart", "Return"} {
 		t.Run("fault "+fault, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, holder, third, box := interruptRecovery(t)
+				c, others, box := interruptRecovery(t)
+				holder, third := others[0], others[1]
 				if fault != "" {
 					c.Node.FailOn(fault, clustertest.Fault{Err: errAway, Times: 1, After: fault == "Depart"})
 				}

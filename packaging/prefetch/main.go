@@ -32,7 +32,7 @@ func prefetch(ctx context.Context, args, environ []string) (err error) {
 	flags := pflag.NewFlagSet("prefetch", pflag.ContinueOnError)
 	config.Flags(flags)
 	if flags.Parse(args) != nil {
-		return nil //nolint:nilerr // a flag such as --env-file can change any setting, so the daemon builds the template itself
+		return nil // a flag such as --env-file can change any setting, so the daemon builds the template itself
 	}
 	cfg, err := config.Load(flags, environ)
 	if err != nil {
