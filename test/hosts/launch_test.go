@@ -194,6 +194,12 @@ func cutInTwo(t *testing.T, c *harness.Cluster) {
 		work(t, c, c.Server, s.ID)
 	}
 	c.Wait("an answer across nodes", func(ctx context.Context) bool { _, ok := fetch(ctx, c, stays.ID, "far"); return ok })
+	c.Wait("the node's own copy of the templates", func(ctx context.Context) bool { // it is refreshed every few seconds
+		own := four.Client()
+		defer own.Close()
+		templates, err := own.ListTemplates(ctx)
+		return err == nil && slices.ContainsFunc(templates, func(t client.Template) bool { return len(t.Builds) > 0 })
+	})
 	for _, a := range c.Nodes[:2] {
 		for _, b := range c.Nodes[2:] {
 			c.Lab.Partition(a, b)

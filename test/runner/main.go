@@ -38,7 +38,7 @@ type options struct {
 }
 
 func main() {
-	slots := flag.Int("slots", min(slotsPerCPU*runtime.NumCPU(), 16), "maximum total weight of concurrent tests")
+	slots := flag.Int("slots", min(slotsPerCPU*runtime.NumCPU(), 16), "total weight of concurrent tests while the CPUs are busy")
 	started := flag.Int64("started", time.Now().Unix(), "Unix time at which the make target started, for the total in the summary")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // fixedSeed is TEST_SEED in every run except `make test-full`. Its chaos plan has each kind of fault (TestPlanOfCI).
@@ -95,14 +93,14 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 		env = append(env, "TEST_SEED="+fixedSeed)
 	}
 	var running sync.WaitGroup
-	slots := semaphore.NewWeighted(int64(r.slots))
+	free := newSlots(r.slots, cpuIdle())
 	for _, j := range jobs {
-		weight := int64(min(cmp.Or(j.suite.weight, 1), r.slots))
-		if slots.Acquire(ctx, weight) != nil {
+		weight := min(cmp.Or(j.suite.weight, 1), r.slots)
+		if free.acquire(ctx, weight) != nil {
 			break
 		}
 		running.Go(func() {
-			defer slots.Release(weight)
+			defer free.release(weight)
 			r.report(j, j.execute(ctx, env))
 		})
 	}

@@ -94,7 +94,7 @@ func printProblems(out io.Writer, results []*result) {
 	_, _ = fmt.Fprintf(out, "Failures: %d\n%s", len(failures), strings.Join(failures, ""))
 }
 
-var messageLine = regexp.MustCompile(`^\s*\S+\.go:\d+: |^panic: `)
+var messageLine = regexp.MustCompile(`^\s*\S+\.go:\d+:|^panic: `)
 
 // excerpt returns the last messages of a failed test. A reader who sees only the end of a long log needs them.
 func excerpt(output []string) string {
