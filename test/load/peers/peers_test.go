@@ -124,9 +124,7 @@ func others(b *testing.B, tree string) []*peer {
 	bundle := b.TempDir()
 	if runc, err := exec.LookPath("runc"); err == nil {
 		writeBundle(b, bundle, tree, firstCommand())
-		state := b.TempDir()
-		b.Cleanup(func() { _ = unix.Unmount(filepath.Join(state, "null-netns"), unix.MNT_DETACH) }) // runsc keeps it
-		all = append(all, container("runc", bundle, runc, "--root", b.TempDir()), container("runsc", bundle, buildRunsc(b), "--root", state))
+		all = append(all, container("runc", bundle, runc, "--root", b.TempDir()), container("runsc", bundle, buildRunsc(b), "--root", runscRoot(b)))
 	} else {
 		b.Log("without runc: its bundle is what runsc runs too")
 	}
@@ -136,6 +134,19 @@ func others(b *testing.B, tree string) []*peer {
 		}})
 	}
 	return all
+}
+
+// runscRoot returns a state directory for runsc. runsc leaves a network namespace mounted there, and concurrent first runs
+// each add a mount.
+func runscRoot(b *testing.B) string {
+	b.Helper()
+	dir := b.TempDir()
+	b.Cleanup(func() {
+		for err := error(nil); err == nil; {
+			err = unix.Unmount(filepath.Join(dir, "null-netns"), unix.MNT_DETACH)
+		}
+	})
+	return dir
 }
 
 func container(name, bundle string, command ...string) *peer {

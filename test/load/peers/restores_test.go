@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cloister-dev/cloister/internal/client"
 	"github.com/cloister-dev/cloister/internal/reach"
 	"github.com/cloister-dev/cloister/test/harness"
@@ -105,8 +103,7 @@ func newSleeper(b *testing.B, tree string) *sleeper {
 	if _, err := exec.LookPath("runc"); err != nil {
 		b.Skip("without runc: its bundle is what runsc runs too")
 	}
-	s := &sleeper{program: buildRunsc(b), state: b.TempDir(), bundle: b.TempDir(), image: b.TempDir(), logs: b.TempDir()}
-	b.Cleanup(func() { _ = unix.Unmount(filepath.Join(s.state, "null-netns"), unix.MNT_DETACH) }) // runsc keeps it
+	s := &sleeper{program: buildRunsc(b), state: runscRoot(b), bundle: b.TempDir(), image: b.TempDir(), logs: b.TempDir()}
 	writeBundle(b, s.bundle, tree, []string{"/bin/sleep", "1000000"})
 	s.do(b, "run", "--detach", "--bundle", s.bundle, "first")
 	s.do(b, "checkpoint", "--compression", "none", "--image-path", s.image, "first")
