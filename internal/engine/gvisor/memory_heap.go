@@ -5,6 +5,9 @@ import (
 	"runtime/metrics"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
+	"gvisor.dev/gvisor/pkg/sentry/hostmm"
 )
 
 const (
@@ -52,4 +55,13 @@ func heapObjects() int64 {
 	s := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(s)
 	return int64(s[0].Value.Uint64()) //nolint:gosec // no host has 2^63 bytes
+}
+
+// avoidHugeHeap turns off transparent huge pages for the sentry. A partly freed huge page stays charged to the cgroup, so the
+// garbage of a save would count against the guest. The setting would also affect the guest's memory, so it is left alone on
+// hosts that give huge pages to shared memory.
+func avoidHugeHeap() {
+	if shmem, err := hostmm.ReadTransparentHugepageEnum("shmem_enabled"); err == nil && (shmem == "never" || shmem == "deny") {
+		_ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0) // supported since Linux 3.15
+	}
 }

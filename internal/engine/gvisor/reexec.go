@@ -53,6 +53,7 @@ func Maybe() {
 	if filepath.Base(os.Args[0]) != "runsc-sandbox" {
 		return
 	}
+	avoidHugeHeap()
 	start, err := prepareSentry()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "prepare sentry:", err)
