@@ -82,6 +82,31 @@ test('keys go from row to row and open one', async ({ page }) => {
   await expect(page.getByRole('heading', { name: id })).toBeVisible()
 })
 
+test('a sandbox created while the list is loading appears', async ({ page, context }) => {
+  const at = process.env.CONSOLE_URL?.replace('/console/', '/v1/sandboxes') ?? ''
+  const headers = { Origin: new URL(at).origin, 'Sec-Fetch-Site': 'same-origin' }
+  let id: Promise<string> | undefined
+  await page.route(
+    url => url.pathname === '/v1/sandboxes',
+    async route => {
+      const late = id === undefined
+      const response = await route.fetch({ headers: { ...route.request().headers(), ...headers } })
+      if (late) {
+        id ??= context.request
+          .post(at, { data: { metadata: { job: 'late' }, timeout_seconds: 600 }, headers })
+          .then(async created => (await created.json()).id)
+        await id
+        await page.waitForTimeout(2000) // the event overtakes the list, which lacks the sandbox
+      }
+      await route.fulfill({ response })
+    },
+  )
+  await page.goto('sandboxes?search=job%3Dlate')
+  await expect(row(page, 'job=late')).toBeVisible({ timeout: 20_000 })
+  await page.unrouteAll({ behavior: 'ignoreErrors' })
+  await context.request.delete(`${at}/${await id}`, { headers })
+})
+
 test('what changes elsewhere shows by itself, in every tab', async ({ context }) => {
   const [one, other] = [await context.newPage(), await context.newPage()]
   for (const page of [one, other]) await page.goto('sandboxes')

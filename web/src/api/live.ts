@@ -1,3 +1,4 @@
+import type { QueryFilters, QueryKey } from '@tanstack/react-query'
 import { useSyncExternalStore } from 'react'
 import { address, type Of } from './client'
 import { patch, type SandboxFilter, type SandboxPages } from './patch'
@@ -31,10 +32,28 @@ export function useAway(): boolean {
   )
 }
 
+/** Calls update for each matching query. A response in flight may predate the update, so it runs again after that response. */
+function updateQueries(filters: QueryFilters, update: (queryKey: QueryKey) => void) {
+  const cache = queries.getQueryCache()
+  for (const query of cache.findAll(filters)) {
+    if (query.state.fetchStatus === 'fetching') {
+      const stop = cache.subscribe(event => {
+        if (event.query !== query || (event.type !== 'removed' && query.state.fetchStatus !== 'idle')) return
+        stop()
+        queueMicrotask(() => update(query.queryKey))
+      })
+    }
+    update(query.queryKey)
+  }
+}
+
+function refetch(filters: QueryFilters) {
+  updateQueries(filters, queryKey => void queries.invalidateQueries({ queryKey, exact: true }, { cancelRefetch: false }))
+}
+
 function hear(heard: Heard) {
   setAway(heard.kind === 'away')
-  if (heard.kind === 'hello')
-    void queries.invalidateQueries({ predicate: query => query.queryKey[0] !== 'me' }, { cancelRefetch: false })
+  if (heard.kind === 'hello') refetch({ predicate: query => query.queryKey[0] !== 'me' })
   if (heard.kind === 'away') void queries.invalidateQueries({ queryKey: ['me'] }) // a session that ended elsewhere shows there
   if (heard.kind === 'change') take(heard.change)
 }
@@ -43,17 +62,16 @@ function take(change: Change) {
   const changed = new Map((change.sandboxes ?? []).map(one => [one.id, one]))
   const ended = new Set(change.ended)
   if (changed.size > 0 || ended.size > 0) {
-    for (const [key, data] of queries.getQueriesData<SandboxPages>({ queryKey: ['sandboxes', 'list'] })) {
-      if (data) queries.setQueryData(key, patch(data, key[2] as SandboxFilter, changed, ended))
-    }
+    updateQueries({ queryKey: ['sandboxes', 'list'] }, key => {
+      queries.setQueryData<SandboxPages>(key, data => data && patch(data, key[2] as SandboxFilter, changed, ended))
+    })
   }
   for (const one of changed.values()) {
-    queries.setQueryData<Sandbox>(
-      ['sandboxes', 'one', one.id],
-      old => old && (one.generation >= old.generation ? { ...old, ...one } : old),
-    )
+    updateQueries({ queryKey: ['sandboxes', 'one', one.id], exact: true }, key => {
+      queries.setQueryData<Sandbox>(key, old => old && (one.generation >= old.generation ? { ...old, ...one } : old))
+    })
   }
-  for (const id of ended) void queries.invalidateQueries({ queryKey: ['sandboxes', 'one', id] })
+  for (const id of ended) refetch({ queryKey: ['sandboxes', 'one', id] })
   const kinds = new Set(change.kinds)
   if (changed.size > 0 || ended.size > 0 || kinds.has('nodes')) kinds.add('status')
   for (const kind of kinds) later(kind)
@@ -70,7 +88,7 @@ function later(kind: string) {
 
 function refresh() {
   timer = undefined
-  for (const kind of due) void queries.invalidateQueries({ queryKey: [kind] }, { cancelRefetch: false })
+  for (const kind of due) refetch({ queryKey: [kind] })
   due.clear()
 }
 
