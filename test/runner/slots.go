@@ -11,7 +11,7 @@ const (
 	// idleInterval is how often the CPUs are sampled while a job waits for slots.
 	idleInterval = time.Second
 	// minIdle is the idle share of the CPUs above which a job may start without free slots.
-	minIdle = 0.25
+	minIdle = 0.1
 )
 
 // slots limits the total weight of running jobs. While the CPUs are idle it admits one more job per interval, up to nearly twice

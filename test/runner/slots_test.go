@@ -12,7 +12,7 @@ func TestSlotsAdmitMoreJobsOnIdleCPUs(t *testing.T) {
 		limit int
 		idle  float64
 		want  int
-	}{{4, 0.1, 4}, {4, 0.9, 7}, {1, 0.9, 1}} {
+	}{{4, 0.05, 4}, {4, 0.9, 7}, {1, 0.9, 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSlots(tt.limit, func() float64 { return tt.idle })
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -29,6 +29,8 @@ type suite struct {
 	tag string
 	// tests limits the suite to these functions. Without it, the suite has each test of its packages that no other suite names.
 	tests []string
+	// first are long tests that would otherwise start last and delay the end of the run.
+	first []string
 	// nested is a build tag of tests that the suite's own tests compile and run inside a VM.
 	nested string
 	// batch runs all packages with one `go test` command instead of one process per test.
@@ -56,7 +58,10 @@ func defaultSuites() []suite {
 		{name: "console", packages: []string{"test/console"}, weight: 2, timeout: 15 * time.Minute},
 		{name: "sdk", packages: []string{"test/e2e", "test/oidc"}, timeout: 15 * time.Minute},
 		{name: "chaos", packages: []string{"test/chaos"}, timeout: 10 * time.Minute},
-		{name: "hosts", packages: []string{"test/hosts/..."}, timeout: 10 * time.Minute},
+		{
+			name: "hosts", packages: []string{"test/hosts/..."}, timeout: 10 * time.Minute,
+			first: []string{"TestStorm", "TestDrivers", "TestWorkshopOfVMs", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"},
+		},
 	}
 }
 

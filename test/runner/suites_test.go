@@ -38,7 +38,7 @@ func TestSuitesNameExistingTestsAndInputs(t *testing.T) {
 		if !slices.ContainsFunc(tests, func(f testFunc) bool { return s.runs(all, f) }) {
 			t.Errorf("suite %s has no tests", s.name)
 		}
-		for _, name := range s.tests {
+		for _, name := range slices.Concat(s.tests, s.first) {
 			if !slices.ContainsFunc(tests, func(f testFunc) bool { return f.name == name && s.runs(all, f) }) {
 				t.Errorf("suite %s names %s, which does not exist", s.name, name)
 			}

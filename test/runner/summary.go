@@ -94,14 +94,18 @@ func printProblems(out io.Writer, results []*result) {
 	_, _ = fmt.Fprintf(out, "Failures: %d\n%s", len(failures), strings.Join(failures, ""))
 }
 
-var messageLine = regexp.MustCompile(`^\s*\S+\.go:\d+:|^panic: `)
+var (
+	messageLine = regexp.MustCompile(`^\s*\S+\.go:\d+:|^panic: `)
+	// harnessLine matches the daemon logs and the standard error of commands, which the harness adds to a test's output.
+	harnessLine = regexp.MustCompile(`: the (daemon's log|log of \S+) ends:|: (\S+: )?(cloister|env|sh) \[`)
+)
 
 // excerpt returns the last messages of a failed test. A reader who sees only the end of a long log needs them.
 func excerpt(output []string) string {
 	const maxLines = 4
 	var lines []string
 	for _, line := range output {
-		if messageLine.MatchString(line) && !strings.Contains(line, " log ") { // the harness prints the daemons' logs last
+		if messageLine.MatchString(line) && !harnessLine.MatchString(line) {
 			lines = append(lines, fmt.Sprintf("      %.300s\n", strings.TrimSpace(line)))
 		}
 	}
