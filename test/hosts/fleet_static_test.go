@@ -162,12 +162,27 @@ func (f static) sandbox(t *testing.T) client.Sandbox {
 	return s
 }
 
+// keepBusy opens a request to a sandbox and waits until the sandbox runs. Its timeout is one second, so it may have been
+// paused, or be pausing, when the request arrives.
+func (f static) keepBusy(t *testing.T, id string) *upload {
+	t.Helper()
+	stream := fleet{f.Cluster, id}.upload(t, f.edge)
+	since := time.Now()
+	f.Wait("the sandbox to run for two seconds", func(ctx context.Context) bool {
+		if state(ctx, f.Server, id) != "running" {
+			since = time.Now()
+		}
+		return time.Since(since) > 2*time.Second
+	})
+	return stream
+}
+
 // idle has a sandbox paused when nobody uses it, not while somebody does, and resumed by a request.
 func (f static) idle(t *testing.T, s client.Sandbox) {
 	t.Helper()
 	f.Wait("the sandbox to be paused", func(ctx context.Context) bool { return state(ctx, f.Server, s.ID) == "paused" })
 	checkWork(t, f.Cluster, f.edge, s.ID)
-	stream := fleet{f.Cluster, s.ID}.upload(t, f.edge)
+	stream := f.keepBusy(t, s.ID)
 	f.past(t, s.ID)
 	stream.end(t)
 	f.Wait("the sandbox to be paused again", func(ctx context.Context) bool { return state(ctx, f.Server, s.ID) == "paused" })
@@ -177,7 +192,7 @@ func (f static) idle(t *testing.T, s client.Sandbox) {
 func (f static) server(t *testing.T, s client.Sandbox) {
 	t.Helper()
 	checkWork(t, f.Cluster, f.edge, s.ID)
-	stream := fleet{f.Cluster, s.ID}.upload(t, f.edge)
+	stream := f.keepBusy(t, s.ID)
 	f.Server.Signal(syscall.SIGKILL)
 	if got, err := ask(t.Context(), f.edge, s.ID, "/ok"); err != nil || got != "ok" {
 		t.Errorf("without a server: %q, %v", got, err)
