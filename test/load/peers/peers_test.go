@@ -206,8 +206,8 @@ func buildRunsc(b *testing.B) string {
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
-	cmd := exec.CommandContext(b.Context(), "go", "install", "-ldflags=-s -w", module+"/runsc@"+strings.TrimSpace(string(version)))
-	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=-trimpath")
+	cmd := exec.CommandContext(b.Context(), "go", "install", "-trimpath", "-ldflags=-s -w", module+"/runsc@"+strings.TrimSpace(string(version)))
+	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0")
 	if err := said(cmd); err != nil {
 		b.Fatal(err)
 	}
