@@ -8,9 +8,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 )
 
-// newBackups returns the backup service of a daemon whose server is built.
-func newBackups(ctx context.Context, d *daemon) (*backup.Service, error) {
-	cfg, s := d.cfg, d.server
+// newBackups returns the backup service of a control plane.
+func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
+	d, cfg := s.host, s.host.cfg
 	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages}
 	if cfg.BackupTo != "" && cfg.BackupInterval > 0 {
 		if cfg.BackupPassphrase == "" {
@@ -28,8 +28,10 @@ func newBackups(ctx context.Context, d *daemon) (*backup.Service, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster ID: %w", err)
 	}
-	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.history, Audit: s.audit, HostFiles: cfg.Files()}
-	return backup.NewService(backup.Config{
-		Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: source.Write, Cluster: s.Cluster, Metrics: d.metrics,
-	}), nil
+	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files()}
+	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: source.Write, Cluster: s.Cluster, Metrics: s.metrics}
+	if d.group != nil {
+		service.Shared = s.store.Documents(serverDocuments)
+	}
+	return backup.NewService(ctx, service), nil
 }

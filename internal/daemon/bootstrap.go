@@ -27,11 +27,18 @@ import (
 )
 
 // bootstrap runs the startup steps that follow the opening of the listeners.
-type bootstrap struct{ *daemon }
+type bootstrap struct {
+	*daemon
+	// server is the control plane to prepare. It is nil on a member, and on one of several servers outside a term.
+	server *serverRole
+}
 
 // run prepares a started daemon and reports that it is ready. If the server and the node share the process, it first runs a command in a
 // test sandbox.
 func (d bootstrap) run(ctx context.Context) error {
+	if d.group != nil {
+		return d.bootstrapGroup(ctx)
+	}
 	if d.server == nil {
 		return d.bootstrapMember(ctx)
 	}
@@ -130,6 +137,32 @@ func (d bootstrap) bootstrapMember(ctx context.Context) error {
 	}
 	st := d.ownStatus()
 	d.reportReady(ctx, &Ready{ProxyURL: st.ProxyURL, Member: st.Member})
+	return nil
+}
+
+// leaderWaitTimeout is how long one of several servers waits for a leader before it reports ready anyway.
+const leaderWaitTimeout = 10 * time.Second
+
+// bootstrapGroup waits until a leader has accepted this host's node and proxy. Without a leader, both continue with their local state.
+func (d bootstrap) bootstrapGroup(ctx context.Context) error {
+	d.notify(Event{Step: "connecting to the other servers", Fraction: 0.5})
+	wait, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
+	defer cancel()
+	for d.group.elector.Leaderless() > 0 && sleepUntil(wait, time.Now().Add(tablePollInterval)) {
+	}
+	if d.node != nil {
+		_ = d.node.uplink.wait(wait) // continue without a leader
+	}
+	if d.proxy != nil {
+		d.proxy.wait(wait)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	d.reportReady(ctx, &Ready{
+		APIURL: d.cfg.PublicAPIURL, ProxyURL: d.cfg.PublicProxyURL, BrowserURL: d.cfg.BrowserURL(), KeyFile: d.path("admin.key"), Untried: true,
+		Servers: len(d.group.peer.Local.RaftMembers()), NoLeader: d.group.elector.Leaderless() > 0,
+	})
 	return nil
 }
 

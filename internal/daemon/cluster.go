@@ -35,6 +35,8 @@ type clusterRole struct {
 	certLifetime       time.Duration
 	// proxies are the addresses of the proxies that this server dials.
 	proxies []string
+	// group is nil on a single server. Otherwise it owns the port, and passes the members' connections to this term.
+	group *groupRole
 
 	mu       sync.Mutex
 	listener net.Listener
@@ -45,29 +47,25 @@ type clusterRole struct {
 // serverIDLen is the length of a member ID.
 const serverIDLen = 6
 
-// newCluster builds the parts of clusterRole that do not depend on the server, which needs them first. buildCluster adds the rest.
-func (d *daemon) newCluster(ctx context.Context, st *store.Store) (*clusterRole, error) {
-	authority, err := openClusterCA(ctx, st)
+// newCluster builds the parts of clusterRole that do not depend on the server, which needs them first. buildHub adds the rest.
+func (d *daemon) newCluster(ctx context.Context, plane *planeConfig) (*clusterRole, error) {
+	authority, err := openClusterCA(ctx, plane.store)
 	if err != nil {
 		return nil, fmt.Errorf("open the cluster CA: %w", err)
 	}
-	self := types.Member{Role: types.RoleServer, ID: authority.ClusterID()[:serverIDLen]}
-	identity, err := authority.Issue(self, d.cfg.CertificateLife, nil)
+	identity, err := authority.IssueInTerm(types.Member{Role: types.RoleServer, ID: plane.id}, d.cfg.CertificateLife, plane.term)
 	if err != nil {
 		return nil, fmt.Errorf("issue the server certificate: %w", err)
 	}
-	identity.Denied = st.Denied
+	identity.Denied = plane.store.Denied
 	proxies, err := d.cfg.ProxyAddresses()
 	if err != nil {
 		return nil, err
 	}
-	c := &clusterRole{
-		proxies: proxies,
-		ca:      authority, identity: identity, log: d.log, address: d.cfg.ClusterAddr, advertise: d.cfg.ClusterAdvertise,
-		certLifetime: d.cfg.CertificateLife, opened: make(chan net.Listener, 1),
-	}
-	d.closers = append(d.closers, c.close)
-	return c, nil
+	return &clusterRole{
+		ca: authority, identity: identity, log: d.log, address: d.cfg.ClusterAddr, advertise: d.cfg.ClusterAdvertise,
+		certLifetime: d.cfg.CertificateLife, proxies: proxies, group: d.group, opened: make(chan net.Listener, 1),
+	}, nil
 }
 
 // clusterCASecret is the name of the secret that stores the cluster CA's certificates and key.
@@ -90,7 +88,7 @@ func openClusterCA(ctx context.Context, st *store.Store) (*auth.RotatingCA, erro
 func (c *clusterRole) Open(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.listener != nil {
+	if c.listener != nil || c.group != nil {
 		return nil
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", c.address)
@@ -127,8 +125,12 @@ func (c *clusterRole) close() error {
 	return nil
 }
 
-// Servers returns the HOST:PORT at which other hosts reach the server. It returns nil if the port is closed and no address is configured.
+// Servers returns the HOST:PORT at which other hosts reach each server, starting with this one. It returns nil if the port is closed and
+// no address is configured.
 func (c *clusterRole) Servers() []string {
+	if c.group != nil {
+		return c.group.tracker.Addresses()
+	}
 	if c.advertise != "" {
 		return []string{c.advertise}
 	}

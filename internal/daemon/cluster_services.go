@@ -22,9 +22,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// buildCluster registers the server's services on the cluster port, and opens the port if members are expected.
-func (d *daemon) buildCluster(ctx context.Context) error {
-	c, ctl := d.cluster, d.server.Server
+// buildHub registers the server's services for the cluster port.
+func (s *serverRole) buildHub(ctx context.Context) error {
+	d, c, ctl := s.host, s.cluster, s.Server
 	calls, joins := http.NewServeMux(), http.NewServeMux()
 	serve := func(path string, h http.Handler, roles ...types.Role) { calls.Handle(path, fromMember(h, roles...)) }
 	path, h := nodev1connect.NewNodeServiceHandler(ctl.Nodes)
@@ -35,38 +35,34 @@ func (d *daemon) buildCluster(ctx context.Context) error {
 	serve(path, h, types.RoleNode, types.RoleProxy)
 	path, h = clusterv1connect.NewJoinServiceHandler(ctl.Membership)
 	joins.Handle(path, discovery.WithTLSState(h))
-	if d.launched != nil {
-		d.keys = d.launchKeys()
-		ctl.Membership.SetLaunch(d.launched.Number, d.keys)
+	joins.Handle(clusterv1connect.NewServerServiceHandler(ctl.Servers))
+	if err := s.admitLaunched(ctx); err != nil {
+		return err
 	}
 	c.hub = link.NewHub(link.HubConfig{
 		Self: c.identity.Member(), TLS: c.identity.ServerTLS(), ClientTLS: c.identity.ClientTLS, JoinTLS: c.identity.JoinTLS(), Identify: auth.MemberOf,
-		Join: joins, RPC: calls, Logger: d.log, OnUp: d.linkUp, OnDown: d.linkDown,
-		OnDuplicate: func(p link.Peer, rejected netip.Addr) { d.noteDuplicate(ctx, p, rejected) },
+		Join: joins, RPC: calls, Logger: d.log, OnUp: s.linkUp, OnDown: s.linkDown,
+		OnDuplicate: func(p link.Peer, rejected netip.Addr) { s.noteDuplicate(context.WithoutCancel(ctx), p, rejected) },
 	})
 	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Routing.NodeRoute}
-	d.server.clients.links.Store(c.links)
-	promauto.With(d.metrics).NewGaugeFunc(prometheus.GaugeOpts{
+	s.clients.links.Store(c.links)
+	promauto.With(s.metrics).NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "cloister_listed_proxies_missing", Help: "Number of proxies in the proxies setting that are not reporting. No sandbox is treated as idle while this is above 0.",
 	}, func() float64 { return float64(ctl.Routing.ProxiesMissing()) })
-	expected, err := d.membersExpected(ctx)
-	if err != nil || !expected {
-		return err
-	}
-	return c.Open(ctx)
+	return nil
 }
 
 // membersExpected reports whether the cluster port is needed. It always is on a launched server and on one without a node. Otherwise it is
 // needed if a valid join token or a member exists.
-func (d *daemon) membersExpected(ctx context.Context) (bool, error) {
-	if !d.roles.Node || d.launched != nil {
+func (s *serverRole) membersExpected(ctx context.Context) (bool, error) {
+	if !s.host.roles.Node || s.host.launched != nil {
 		return true, nil
 	}
-	members, err := d.server.store.Members(ctx)
+	members, err := s.store.Members(ctx)
 	if err != nil {
 		return false, fmt.Errorf("read members: %w", err)
 	}
-	tokens, err := d.server.store.Tokens(ctx)
+	tokens, err := s.store.Tokens(ctx)
 	if err != nil {
 		return false, fmt.Errorf("read join tokens: %w", err)
 	}
@@ -79,26 +75,26 @@ func (d *daemon) membersExpected(ctx context.Context) (bool, error) {
 	return len(members) > 0, nil
 }
 
-func (d *daemon) linkUp(p link.Peer) {
+func (s *serverRole) linkUp(p link.Peer) {
 	if p.Role == types.RoleNode {
-		d.server.Nodes.NodeReachable(types.NodeID(p.ID))
+		s.Nodes.NodeReachable(types.NodeID(p.ID))
 	}
 	if p.Dialed != "" {
-		d.server.Routing.ProxyReached(p.Dialed, p.ID)
+		s.Routing.ProxyReached(p.Dialed, p.ID)
 	}
 }
 
 // linkDown stops scheduling to a disconnected node until its next report.
-func (d *daemon) linkDown(p link.Peer) {
+func (s *serverRole) linkDown(p link.Peer) {
 	if p.Role == types.RoleNode {
-		d.server.Nodes.NodeUnreachable(types.NodeID(p.ID))
+		s.Nodes.NodeUnreachable(types.NodeID(p.ID))
 	}
 }
 
 // noteDuplicate records that two hosts claim one identity.
-func (d *daemon) noteDuplicate(ctx context.Context, p link.Peer, rejected netip.Addr) {
+func (s *serverRole) noteDuplicate(ctx context.Context, p link.Peer, rejected netip.Addr) {
 	name := p.ID
-	all, _ := d.server.store.Members(ctx) // the ID is enough otherwise
+	all, _ := s.store.Members(ctx) // the ID is enough otherwise
 	if at := slices.IndexFunc(all, func(m store.Member) bool { return m.ID == p.ID }); at >= 0 {
 		name = all[at].Name
 	}
@@ -110,7 +106,7 @@ func (d *daemon) noteDuplicate(ctx context.Context, p link.Peer, rejected netip.
 	if p.Role == types.RoleNode {
 		e.NodeID = types.NodeID(p.ID)
 	}
-	d.server.Cluster.Emit(ctx, e)
+	s.Cluster.Emit(ctx, e)
 }
 
 // addLocal lets other members reach this process's node through the server.

@@ -3,10 +3,13 @@
 // It locks the data directory, and owns the listeners and the adapters between packages that do not import each other. It makes no
 // decisions about sandboxes. Run owns every goroutine: if one component exits, the whole daemon stops.
 //
-// A process has one or more roles: serverRole (server.go), nodeRole (node.go) and proxyRole (proxy.go). Roles in the same process call each
-// other directly. A process with a server also has a clusterRole (cluster.go), which owns the port that members connect to. A process
-// without one has a memberRole (member.go), which owns the link to the server and the member certificate. A joined node serves its local
-// socket without the server (package standalone).
+// A process has one or more roles: serverRole (server.go), nodeRole (node.go) and proxyRole (proxy.go). A single server calls its own node
+// and proxy directly. Its clusterRole (cluster.go) owns the port that members connect to. A process without a server has a memberRole
+// (member.go), which owns the link to the server and the member certificate. A joined node serves its local socket without the server
+// (package standalone).
+//
+// One of several servers has a groupRole (group.go) instead, which builds a serverRole for each term in which it leads. Its own node and
+// proxy each have a memberRole, and link to the leader like any other member.
 //
 // Start order: lock, storage, store, server, link, node, proxy, listeners; then their loops in the same order. With a server and a node,
 // the daemon then builds the default template and tests a sandbox before it reports ready.
@@ -39,6 +42,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/dns"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Options are the arguments of Run other than the settings.
@@ -104,17 +109,20 @@ type daemon struct {
 	systemd  systemdNotifier
 	binaries guestBinaries
 
-	// Roles that this process does not run are nil.
-	server  *serverRole
-	cluster *clusterRole
-	member  *memberRole
-	node    *nodeRole
-	proxy   *proxyRole
+	// Roles that this process does not run are nil. A process has at most one of server and group. With group, member is the node's.
+	server *serverRole
+	group  *groupRole
+	member *memberRole
+	node   *nodeRole
+	proxy  *proxyRole
+	// leading is the control plane that runs in this process now, or nil.
+	leading atomic.Pointer[serverRole]
+	// policy is the scheduler policy from the last reload, or nil.
+	policy atomic.Pointer[scheduler.Policy]
+	growth growth
 	// launched is the host's launch record, and pool is its gossip pool. Both are nil if the host was not launched.
 	launched *discovery.Record
 	pool     *discovery.Pool
-	// keys admits hosts that have the launch token. It is nil except on a launched server.
-	keys *discovery.Keys
 	// dnsServer is the DNS server for the domain. It is nil unless dns-addr is set.
 	dnsServer *dns.Server
 	// localCert is the certificate from the local CA. Only a process with a server has one.
@@ -128,7 +136,7 @@ type daemon struct {
 
 // Run runs the roles until ctx is done. Sandboxes outlive it. It returns ErrConflict if the data directory is in use or belongs to another
 // role.
-func Run(ctx context.Context, cfg *config.Config, opt Options) (err error) {
+func Run(ctx context.Context, cfg *config.Config, opt Options) error {
 	if err := opt.Roles.Check(cfg); err != nil {
 		return err
 	}
@@ -137,24 +145,39 @@ func Run(ctx context.Context, cfg *config.Config, opt Options) (err error) {
 		return err
 	}
 	defer held.Release()
-	d, err := newDaemon(cfg, opt)
-	if err != nil {
-		return err
+	for failed := error(nil); ; opt.Notify = nil { // a single server restarts once, when a second one joins
+		d, err := newDaemon(cfg, opt)
+		if err != nil {
+			return err
+		}
+		d.lock, d.growth.failed = held, failed
+		if err := d.run(ctx); err != nil || ctx.Err() != nil {
+			return err
+		}
+		if failed = d.replicate(ctx); failed != nil {
+			d.log.ErrorContext(ctx, "cannot replicate the store; this server remains the only one", slog.Any("err", failed))
+		}
 	}
-	d.lock = held
+}
+
+// run builds and runs the roles until ctx is done or the daemon must restart.
+func (d *daemon) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, d.close()) }()
-	stopTracing, err := telemetry.StartTracing(ctx, telemetry.Tracing{Endpoint: cfg.OTLPEndpoint, Version: opt.Version})
+	stopTracing, err := telemetry.StartTracing(ctx, telemetry.Tracing{Endpoint: d.cfg.OTLPEndpoint, Version: d.version})
 	if err != nil {
 		return fmt.Errorf("start tracing: %w", err)
 	}
 	d.closers = append(d.closers, func() error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cfg.ShutdownGrace)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.cfg.ShutdownGrace)
 		defer cancel()
 		return stopTracing(ctx)
 	})
 	if err := d.build(ctx); err != nil {
 		return err
 	}
+	defer context.AfterFunc(ctx, d.systemd.stopping)()
+	ctx, d.growth.restart = context.WithCancel(ctx)
+	defer d.growth.restart()
 	return d.serve(ctx)
 }
 
@@ -177,15 +200,16 @@ func newDaemon(cfg *config.Config, opt Options) (*daemon, error) {
 // build creates every component, so that an invalid setting or a busy port is reported before anything runs.
 func (d *daemon) build(ctx context.Context) error {
 	d.notify(Event{Step: "starting", Fraction: 0})
+	replicated := d.roles.Server && store.IsReplicated(datadir.StoreDir(d.cfg.DataDir))
 	for _, part := range []struct {
 		wanted bool
 		build  func(context.Context) error
 	}{
 		{true, d.readLaunch},
 		{d.roles.Node, d.openStorage},
-		{d.roles.Server, d.buildServer},
+		{d.roles.Server && !replicated, d.buildSingleServer},
+		{replicated, d.buildGroup},
 		{!d.roles.Server, d.buildMember},
-		{d.roles.Server, d.buildCluster},
 		{true, d.buildPool},
 		{d.roles.Node, d.buildNode},
 		{d.roles.Proxy, d.buildProxy},
@@ -214,7 +238,7 @@ func (d *daemon) serve(ctx context.Context) error {
 	}
 	frontCtx, stopFronts := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopFronts()
-	defer context.AfterFunc(ctx, func() { d.systemd.stopping(); d.announceShutdown(loopCtx); d.linger(frontCtx); stopFronts() })()
+	defer context.AfterFunc(ctx, func() { d.announceShutdown(loopCtx); d.linger(frontCtx); stopFronts() })()
 	fronts, frontCtx := errgroup.WithContext(frontCtx)
 	context.AfterFunc(loopCtx, stopFronts)
 	err := d.awaitNode(frontCtx)
@@ -222,7 +246,7 @@ func (d *daemon) serve(ctx context.Context) error {
 		for _, f := range d.endpoints {
 			fronts.Go(func() error { return f.run(frontCtx, d.cfg.ShutdownGrace) })
 		}
-		fronts.Go(func() error { return bootstrap{d}.run(frontCtx) })
+		fronts.Go(func() error { return bootstrap{d, d.server}.run(frontCtx) })
 		err = fronts.Wait()
 	}
 	d.log.InfoContext(ctx, "stopping; sandboxes continue to run")
@@ -239,8 +263,11 @@ func (d *daemon) serve(ctx context.Context) error {
 // startLoops starts the background loops.
 func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 	if d.server != nil {
+		d.server.files.start(ctx, loops)
 		d.server.start(ctx, loops)
-		d.cluster.start(ctx, loops)
+	}
+	if d.group != nil {
+		d.group.start(ctx, loops)
 	}
 	loops.Go(func() error { d.watchReloads(ctx); return nil })
 	if d.node != nil {

@@ -19,9 +19,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// Disband prepares a purge, so that it does not silently remove a member or destroy a cluster. A member leaves, as with join.Leave. A
-// server with members fails with ErrConflict, which lists them. With force, both cases succeed.
+// Disband prepares a purge, so that it does not silently remove a member or destroy a cluster. A member, or one of several
+// servers, leaves as with join.Leave. The only server with members fails with ErrConflict, which lists them. With force, both cases succeed.
 func Disband(ctx context.Context, cfg *config.Config, force bool) error {
+	if store.IsReplicated(datadir.StoreDir(cfg.DataDir)) {
+		if _, err := join.Leave(ctx, cfg, force); !errors.Is(err, join.ErrLastServer) {
+			return err
+		}
+	}
 	_, err := join.OpenIdentity(cfg.DataDir)
 	switch {
 	case err == nil:
@@ -50,7 +55,7 @@ func localMembers(ctx context.Context, dataDir string) ([]string, error) {
 		}
 		return named(all, func(m client.ClusterMember) string { return m.Role + " " + m.Name }), err
 	}
-	dir := filepath.Join(dataDir, "server", "store")
+	dir := datadir.StoreDir(dataDir)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -9,9 +9,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/standalone"
+	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
@@ -33,27 +38,19 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 	if d.proxy != nil {
 		traffic = telemetry.Traced(d.proxy.handler, func(r *http.Request) string { return "proxy " + r.Method })
 	}
-	if d.server != nil {
-		handler := telemetry.Traced(d.apiHandler(), func(r *http.Request) string { return "api " + r.Method })
-		l, err := d.listenPublic(ctx, "api-addr", d.cfg.APIAddr)
+	if d.roles.Server {
+		handler, err := d.openAPI(ctx, met)
 		if err != nil {
 			return err
 		}
-		f := newEndpoint("api-addr", met.listener(socket.Limit(l, apiConnections, d.cfg.TrustedRanges()...)), handler)
-		f.server.RegisterOnShutdown(d.server.Watch.End) // open console pages would delay shutdown
-		f.server.RegisterOnShutdown(d.server.logs.stop)
-		d.addEndpoint(f)
-		if err := d.openSSHGateway(ctx); err != nil {
-			return err
-		}
-		d.admin, traffic = asAdmin(handler), apiByName(d.domain(), handler, traffic)
+		traffic = apiByName(d.domain(), handler, traffic)
 	}
 	if d.proxy != nil {
 		if err := d.openProxy(ctx, traffic, met); err != nil {
 			return err
 		}
 	}
-	if d.server == nil {
+	if !d.roles.Server {
 		d.admin = http.HandlerFunc(d.serveStatus)
 		if d.node != nil {
 			d.admin, d.traffic = asAdmin(d.node.localAPI), http.HandlerFunc(d.node.localAPI.ServeTraffic)
@@ -64,7 +61,7 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		d.addEndpoint(newEndpoint("debug-addr", l, d.withHealth(telemetry.DebugHandler(d.metrics))))
+		d.addEndpoint(newEndpoint("debug-addr", l, d.withHealth(telemetry.DebugHandler(prometheus.GathererFunc(d.gather)))))
 	}
 	l, err := datadir.Listen(ctx, d.path("cloister.sock"))
 	if err != nil {
@@ -72,6 +69,41 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 	}
 	d.addEndpoint(newEndpoint("socket", l, d.socketHandler()))
 	return nil
+}
+
+// openAPI opens the listeners for the API and the SSH gateway, sets the API of the Unix socket, and returns the API for other clients.
+func (d *daemon) openAPI(ctx context.Context, met security) (handler http.Handler, err error) {
+	l, err := d.listenPublic(ctx, "api-addr", d.cfg.APIAddr)
+	if err != nil {
+		return nil, err
+	}
+	endStreams := func() {} // a leader ends its streams when it steps down
+	if d.server != nil {
+		handler = d.server.apiHandler(telemetry.MetricsHandler(d.metrics))
+		d.admin, endStreams = asAdmin(handler), d.server.endStreams
+	} else {
+		handler, d.admin = d.group.apiHandler(), d.group.rootHandler()
+		d.traffic = d.group.orStandalone(d.traffic, func(n *standalone.Node) http.HandlerFunc { return n.ServeTraffic })
+	}
+	f := newEndpoint("api-addr", met.listener(socket.Limit(l, apiConnections, d.cfg.TrustedRanges()...)), handler)
+	f.server.RegisterOnShutdown(endStreams)
+	d.addEndpoint(f)
+	return handler, d.openSSHGateway(ctx)
+}
+
+// endStreams ends the responses that would delay a shutdown or a step-down, such as those to open console pages.
+func (s *serverRole) endStreams() {
+	s.Watch.End()
+	s.logs.stop()
+}
+
+// gather returns the metrics of the process and, on a leader, of its term.
+func (d *daemon) gather() ([]*dto.MetricFamily, error) {
+	all := prometheus.Gatherers{d.metrics}
+	if s := d.leading.Load(); s != nil && d.group != nil {
+		all = append(all, s.metrics)
+	}
+	return all.Gather()
 }
 
 // openProxy opens the listener for sandbox traffic, which uses the proxy's own HTTP server. rest handles the requests that it passes to
@@ -82,7 +114,7 @@ func (d *daemon) openProxy(ctx context.Context, rest http.Handler, met security)
 		return err
 	}
 	opt := proxy.ServeOptions{TLS: met.tls, Plain: met.plain, Handler: rest}
-	if d.server != nil {
+	if d.roles.Server {
 		opt.Foreign = apiHost(d.domain())
 	}
 	d.addEndpoint(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
@@ -98,19 +130,30 @@ func (d *daemon) socketHandler() http.Handler {
 	mux.Handle("/", d.withHealth(d.admin))
 	mux.HandleFunc("GET "+client.LocalHostPath, d.serveHostInfo)
 	mux.HandleFunc("POST "+client.LocalTargetsPath, d.pool.ServeTargets)
-	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
-	upgrades{d}.handle(mux)
-	if d.server != nil {
-		mux.HandleFunc("GET "+client.LocalEnvironmentPath, d.serveEnvironment)
+	mux.Handle("GET "+upgrade.Path, upgrades{d}.newAgent())
+	if d.group == nil { // otherwise the leader serves them
+		d.handleRootRoutes(mux, d.server)
 	}
-	if d.member != nil {
-		mux.Handle("GET /metrics", telemetry.MetricsHandler(d.metrics))
+	if d.roles.Server {
+		mux.HandleFunc("GET "+client.LocalEnvironmentPath, d.serveEnvironment)
+	} else {
 		d.running().Handle(mux)
+	}
+	if d.server == nil {
+		mux.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(d.gather)))
 	}
 	if d.traffic != nil {
 		mux.Handle("/sandbox/", d.traffic)
 	}
 	return mux
+}
+
+// handleRootRoutes adds the routes that only root may use. The API's listeners must never have them. s is nil on a member.
+func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
+	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
+	if s != nil {
+		upgrades{d}.relay(s).Handle(mux)
+	}
 }
 
 // asAdmin gives every request admin permissions.
@@ -145,16 +188,17 @@ func apiHost(domain string) func(host string) bool {
 	}
 }
 
-// apiHandler returns the API handler. It also serves the metrics, with the same authentication.
-func (d *daemon) apiHandler() http.Handler {
+// apiHandler returns the API handler. It also serves the metrics page, with the same authentication.
+func (s *serverRole) apiHandler(metricsPage http.Handler) http.Handler {
+	d := s.host
 	cfg := api.Config{
-		Server: d.server.Server, Auth: keyring{d.server.store}, Log: d.log, Metrics: d.metrics, Domain: d.cfg.Domain,
-		MetricsPage: telemetry.MetricsHandler(d.metrics), Ready: d.isReady, Audit: d.server.audit, TrustedProxies: d.cfg.TrustedRanges(),
+		Server: s.Server, Auth: keyring{s.store}, Log: d.log, Metrics: s.metrics, Domain: d.cfg.Domain,
+		MetricsPage: metricsPage, Ready: d.isReady, Audit: s.files.audit, TrustedProxies: d.cfg.TrustedRanges(),
 	}
 	if d.cfg.AuthCallbackURL != "" {
 		cfg.Callback = authhook.New(d.cfg.AuthCallbackURL)
 	}
-	return api.New(cfg)
+	return telemetry.Traced(api.New(cfg), func(r *http.Request) string { return "api " + r.Method })
 }
 
 func (d *daemon) addEndpoint(f *endpoint) {

@@ -1,21 +1,24 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/auth"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // serveEnvironment returns to root the settings that local clients need to reach this daemon.
 func (d *daemon) serveEnvironment(w http.ResponseWriter, r *http.Request) {
 	env := d.clientEnvironment()
-	if key, err := os.ReadFile(d.path("admin.key")); err == nil && d.isValidKey(strings.TrimSpace(string(key))) {
+	if key, err := os.ReadFile(d.path("admin.key")); err == nil && d.isValidKey(r.Context(), strings.TrimSpace(string(key))) {
 		env.Key = strings.TrimSpace(string(key))
 	}
 	if d.localCert != nil {
@@ -29,11 +32,16 @@ func (d *daemon) serveEnvironment(w http.ResponseWriter, r *http.Request) {
 }
 
 // isValidKey reports whether an API key is valid. Without a local server, it assumes so.
-func (d *daemon) isValidKey(key string) bool {
+func (d *daemon) isValidKey(ctx context.Context, key string) bool {
+	hash := auth.Hash(key)
+	if d.group != nil {
+		all, err := d.group.peer.Local.Keys(ctx)
+		return err == nil && slices.ContainsFunc(all, func(k store.Key) bool { return k.Hash == hash })
+	}
 	if d.server == nil {
 		return true
 	}
-	_, err := d.server.store.KeyByHash(auth.Hash(key))
+	_, err := d.server.store.KeyByHash(hash)
 	return err == nil
 }
 

@@ -42,6 +42,9 @@ type Ready struct {
 	Untried bool `json:"untried,omitempty"`
 	// NoTemplate is the reason why the default template is missing. The server retries the build.
 	NoTemplate string `json:"no_template,omitempty"`
+	// Servers is the number of servers if this host is one of several. NoLeader means that they have not elected a leader yet.
+	Servers  int  `json:"servers,omitempty"`
+	NoLeader bool `json:"no_leader,omitempty"`
 	// Member is set on a host that joined a cluster. All fields above except ProxyURL are then empty.
 	Member *client.Membership `json:"member,omitempty"`
 	Took   time.Duration      `json:"took_ns"`

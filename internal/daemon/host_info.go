@@ -24,8 +24,8 @@ func (d *daemon) serveHostInfo(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if d.server != nil {
-		m.Addresses.Filling = d.server.Networks.RangeWarning()
+	if s := d.leading.Load(); s != nil {
+		m.Addresses.Filling = s.Networks.RangeWarning()
 	}
 	_ = httpio.JSON(w, http.StatusOK, m) // the client may have disconnected
 }

@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 
@@ -13,6 +15,7 @@ import (
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gossip"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // readLaunch loads the launch record, if the host has one.
@@ -32,10 +35,14 @@ func (d *daemon) buildPool(context.Context) error {
 	if d.launched == nil {
 		return nil
 	}
-	identity, servers := (*auth.Identity)(nil), func() []string { return nil }
-	if d.cluster != nil {
-		identity, servers = d.cluster.identity, d.cluster.Servers
-	} else {
+	var identity *auth.Identity
+	var servers func() []string
+	switch {
+	case d.server != nil:
+		identity, servers = d.server.cluster.identity, d.server.cluster.Servers
+	case d.group != nil:
+		identity, servers = d.group.identity, d.group.tracker.Addresses
+	default:
 		identity, servers = d.member.identity, d.member.servers
 	}
 	c, err := discovery.OpenPool(d.cfg, *d.launched, d.log, identity)
@@ -46,7 +53,7 @@ func (d *daemon) buildPool(context.Context) error {
 	c.Notice = func() gossip.Notice {
 		return gossip.Notice{Name: d.cfg.NodeName, Servers: servers(), ClusterID: identity.ClusterID(), Version: d.version}
 	}
-	if d.member != nil {
+	if !d.roles.Server {
 		d.member.gossipServers = c.Servers
 		d.member.pool.Store(c)
 	}
@@ -76,28 +83,79 @@ func (m *memberRole) check(ctx context.Context) (renew bool, err error) {
 	return renew, nil
 }
 
-// launchKeys returns the launch keys of a launched server.
-func (d *daemon) launchKeys() *discovery.Keys {
-	return discovery.NewKeys(d.launched.Ring(), func(r discovery.Ring) error { return d.pool.SetRing(r) })
+// ringDocument is the name of the document that has the launch keys of several servers.
+const ringDocument = "launch-keys"
+
+// admitLaunched lets hosts join with the launch token, if this server was launched.
+func (s *serverRole) admitLaunched(ctx context.Context) error {
+	d := s.host
+	if d.launched == nil {
+		return nil
+	}
+	ring, apply := d.launched.Ring(), func(r discovery.Ring) error { return d.pool.SetRing(r) }
+	if d.group != nil {
+		shared := s.store.Documents(serverDocuments)
+		var err error
+		if ring, err = readRing(ctx, shared); errors.Is(err, errdefs.ErrNotFound) {
+			ring = d.launched.Ring() // it has not been rotated since there are several servers
+		} else if err != nil {
+			return err
+		}
+		apply = func(r discovery.Ring) error {
+			text, err := json.Marshal(r)
+			if err == nil {
+				err = shared.Put(context.WithoutCancel(ctx), ringDocument, text)
+			}
+			return errors.Join(err, d.group.syncRing(context.WithoutCancel(ctx)))
+		}
+	}
+	s.keys = discovery.NewKeys(ring, apply)
+	s.Membership.SetLaunch(d.launched.Number, d.launched.Servers, s.keys)
+	return nil
+}
+
+func readRing(ctx context.Context, shared store.Documents) (ring discovery.Ring, err error) {
+	text, err := shared.Get(ctx, ringDocument)
+	if err != nil {
+		return nil, err
+	}
+	return ring, json.Unmarshal(text, &ring)
+}
+
+// syncRing applies the launch keys that the leader has stored.
+func (g *groupRole) syncRing(ctx context.Context) error {
+	if g.host.pool == nil {
+		return nil
+	}
+	g.ringMu.Lock()
+	defer g.ringMu.Unlock()
+	ring, err := readRing(ctx, g.peer.Local.Documents(serverDocuments))
+	switch {
+	case errors.Is(err, errdefs.ErrNotFound):
+		return nil
+	case err != nil || bytes.Equal(ring.Sum(), g.host.pool.RingSum()):
+		return err
+	}
+	return g.host.pool.SetRing(ring)
 }
 
 // serveTokenRotation rotates the launch token.
 func (d *daemon) serveTokenRotation(w http.ResponseWriter, r *http.Request) {
 	var ask client.ReplaceLaunchTokenRequest
-	err := httpio.Read(w, r, &ask)
+	s, err := d.leading.Load(), httpio.Read(w, r, &ask)
 	switch {
 	case err != nil:
-	case d.keys == nil && d.launched != nil:
+	case s == nil && d.launched != nil:
 		err = errdefs.Unsupportedf("only the server can replace the launch token: run this command on the server")
-	case d.keys == nil:
+	case s == nil || s.keys == nil:
 		err = errdefs.NotFoundf("this host was not launched: use `cloister token create` to create join tokens")
 	default:
 		var next auth.LaunchKey
 		if next, err = auth.NewLaunchKey(ask.Phrase); err == nil {
-			err = d.keys.Replace(r.Context(), next, d.launchedMembers)
+			err = s.keys.Replace(r.Context(), next, s.launchedMembers)
 		}
 		if err == nil {
-			err = d.server.Membership.RevokeInvites(context.WithoutCancel(r.Context()))
+			err = s.Membership.RevokeInvites(context.WithoutCancel(r.Context()))
 		}
 	}
 	if err != nil {
@@ -108,10 +166,10 @@ func (d *daemon) serveTokenRotation(w http.ResponseWriter, r *http.Request) {
 }
 
 // launchedMembers returns the launched members that are alive and connected to this server, with their names.
-func (d *daemon) launchedMembers() map[types.Member]string {
+func (s *serverRole) launchedMembers() map[types.Member]string {
 	out := make(map[types.Member]string)
-	for _, p := range d.pool.Peers() {
-		if p.Online && p.Member.Role != types.RoleServer && d.cluster.Connected(p.Member) {
+	for _, p := range s.host.pool.Peers() {
+		if p.Online && p.Member.Role != types.RoleServer && s.cluster.Connected(p.Member) {
 			out[p.Member] = p.Name
 		}
 	}

@@ -2,47 +2,32 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/expiry"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-const (
-	// lifecycleElection is the name of the election whose leader expires sandboxes.
-	lifecycleElection = "lifecycle"
-	// lifecycleLease is the time until another server takes over from a dead leader. Meanwhile nodes enforce fixed timeouts themselves.
-	lifecycleLease = 10 * time.Second
-	// campaignRetry is the delay after a failed election.
-	campaignRetry = time.Second
-)
-
-// leader runs the sandbox expiry loop while this server is the elected leader.
-type leader struct {
-	store *store.Store
+// expiryLoop expires the sandboxes of a control plane.
+type expiryLoop struct {
 	*server.Server
 	loop    *expiry.Loop
-	log     *slog.Logger
 	leading prometheus.Gauge
 }
 
-func newLeader(cfg *config.Config, st *store.Store, ctl *server.Server, log *slog.Logger, reg prometheus.Registerer) *leader {
+func newExpiryLoop(cfg *config.Config, ctl *server.Server, log *slog.Logger, reg prometheus.Registerer) *expiryLoop {
 	loop := expiry.New(expiry.Config{
 		Cluster: dueSandboxes{ctl}, Log: log,
 		Policy: expiry.Policy{PauseGrace: cfg.LifecyclePauseGrace, Recheck: cfg.LifecycleRecheck},
 	})
-	return &leader{store: st, Server: ctl, loop: loop, log: log, leading: lifecycleMetrics(reg, loop)}
+	return &expiryLoop{Server: ctl, loop: loop, leading: lifecycleMetrics(reg, loop)}
 }
 
 // lifecycleMetrics registers the expiry loop's metrics and returns the leadership gauge.
@@ -72,42 +57,14 @@ func lifecycleMetrics(reg prometheus.Registerer, loop *expiry.Loop) prometheus.G
 	})
 }
 
-// run campaigns repeatedly and leads whenever it is elected, until ctx is done.
-func (l *leader) run(ctx context.Context) error {
-	host, err := os.Hostname()
-	if err != nil {
-		return fmt.Errorf("read the hostname: %w", err)
-	}
+// run enforces timeouts until ctx is done. Nodes enforce fixed timeouts themselves at other times.
+func (l *expiryLoop) run(ctx context.Context) {
 	l.Sandboxes.Follow(l.loop.Observe)
-	for ctx.Err() == nil {
-		if err := l.term(ctx, fmt.Sprintf("%s/%d", host, os.Getpid())); err != nil && ctx.Err() == nil {
-			l.log.LogAttrs(ctx, slog.LevelWarn, "sandbox expiry election failed; only nodes may be enforcing timeouts; retrying",
-				slog.Duration("in", campaignRetry), slog.Any("err", err))
-			sleepUntil(ctx, time.Now().Add(campaignRetry))
-		}
-	}
-	return nil
-}
-
-// term waits to be elected, then leads until it loses the lease or ctx is done.
-func (l *leader) term(ctx context.Context, name string) error {
-	term, err := l.store.Campaign(ctx, lifecycleElection, name, lifecycleLease)
-	if err != nil {
-		return err
-	}
-	l.log.LogAttrs(ctx, slog.LevelInfo, "this server is now the leader for sandbox expiry")
-	termCtx, cancel := term.Context(ctx)
-	defer cancel()
 	l.Sandboxes.SetLeader(true)
 	l.leading.Set(1)
-	l.loop.Lead(termCtx)
+	l.loop.Lead(ctx)
 	l.leading.Set(0)
 	l.Sandboxes.SetLeader(false)
-	return term.Resign(ctx)
-}
-
-func (l *leader) start(ctx context.Context, loops *errgroup.Group) {
-	loops.Go(func() error { return l.run(ctx) })
 }
 
 // dueSandboxes adapts the server to the expiry loop.

@@ -46,27 +46,27 @@ func (d *daemon) withLog(artifacts http.Handler) http.Handler {
 
 // clusterLogs finds the logs of a cluster's daemons for the API.
 type clusterLogs struct {
-	daemon *daemon
+	server *serverRole
 	// stopped is closed when the API shuts down, which would otherwise wait for followers.
 	stopped chan struct{}
 	stop    func()
 }
 
-func newClusterLogs(d *daemon) *clusterLogs {
+func newClusterLogs(s *serverRole) *clusterLogs {
 	stopped := make(chan struct{})
-	return &clusterLogs{d, stopped, sync.OnceFunc(func() { close(stopped) })}
+	return &clusterLogs{s, stopped, sync.OnceFunc(func() { close(stopped) })}
 }
 
 // ServerName returns the name of the server's host.
-func (c *clusterLogs) ServerName() string { return c.daemon.cfg.NodeName }
+func (c *clusterLogs) ServerName() string { return c.server.host.cfg.NodeName }
 
 // Of returns the log of a member.
 func (c *clusterLogs) Of(m types.Member, name string) daemonlog.Source {
-	d := c.daemon
+	d := c.server.host
 	if m.Role == types.RoleServer || d.node != nil && m == (types.Member{Role: types.RoleNode, ID: string(d.node.agent.NodeID())}) {
 		return untilStopped{d.ownLog, c.stopped}
 	}
-	return untilStopped{daemonlog.Remote{Name: string(m.Role) + " " + name, Client: d.cluster.hub.BulkClient(m), BaseURL: link.BaseURL}, c.stopped}
+	return untilStopped{daemonlog.Remote{Name: string(m.Role) + " " + name, Client: c.server.cluster.hub.BulkClient(m), BaseURL: link.BaseURL}, c.stopped}
 }
 
 // untilStopped is a log source that fails when a channel is closed.

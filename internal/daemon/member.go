@@ -14,7 +14,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
+	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1/clusterv1connect"
+	"github.com/cloister-dev/cloister/internal/rpc/leader"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
@@ -28,6 +30,10 @@ type memberRole struct {
 	reach    *link.NodeDialer
 	members  clusterv1connect.MemberServiceClient
 	log      *slog.Logger
+	tracker  *leader.Tracker
+	calls    leader.Calls
+	// group is set for the node and the proxy of one of several servers. That server issues their certificates and finds their leader.
+	group *groupRole
 
 	// For a node that accepts direct connections: its listener, its link server and its advertised address.
 	direct     net.Listener
@@ -35,7 +41,7 @@ type memberRole struct {
 	advertised addressTracker
 	// serverListener is the listener on which a proxy waits for servers. It is nil if this member dials.
 	serverListener net.Listener
-	// revocations is the listener's revocation list.
+	// revocations is the listener's revocation list. It is nil if group is set.
 	revocations *revocationList
 	// gossipServers returns the server addresses learned through gossip. It is nil without a gossip pool.
 	gossipServers func() []string
@@ -53,24 +59,49 @@ func (d *daemon) buildMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m := &memberRole{identity: id, choices: kept, dataDir: d.cfg.DataDir, log: d.log, revocations: openRevocationList(d.cfg.DataDir, d.log)}
+	m := &memberRole{identity: id, choices: kept, tracker: leader.Open(join.TermPath(d.cfg.DataDir), d.log), revocations: openRevocationList(d.cfg.DataDir, d.log)}
 	id.Denied = m.revocations.denied
 	m.revocations.onChange = m.dropRemoved
-	handlers := d.memberHandlers(role)
-	m.link = link.New(link.Config{
-		Self: id.Member(), Servers: m.servers, Handlers: handlers, Logger: d.log,
-		TLS: id.ClientTLS, AwaitTLS: id.ServerTLS(), Identify: auth.MemberOf, OnUp: func(string) { d.nudge() },
-	})
-	m.reach = link.NewNodeDialer(link.NodeDialerConfig{Via: m.link, TLS: id.ClientTLS})
-	m.members = clusterv1connect.NewMemberServiceClient(m.link.HTTPClient(), link.BaseURL)
 	d.member = m
-	if role == types.RoleNode && d.cfg.NodeAddr != "" {
-		return d.openDirect(ctx, handlers)
+	if err := d.linkMember(ctx, m); err != nil {
+		return err
 	}
 	if d.cfg.LinkAddr != "" {
 		return d.openServerListener(ctx)
 	}
 	return nil
+}
+
+// linkMember builds the link of a member that has an identity and a tracker, and opens the port of a node.
+func (d *daemon) linkMember(ctx context.Context, m *memberRole) error {
+	id := m.identity
+	handlers := d.memberHandlers(id.Member().Role)
+	if handlers.RPC != nil {
+		handlers.RPC = m.calls.Track(handlers.RPC)
+	}
+	m.dataDir, m.log = d.cfg.DataDir, d.log
+	m.link = link.New(link.Config{
+		Self: id.Member(), Servers: m.servers, Handlers: handlers, Logger: d.log,
+		TLS: id.ClientTLS, AwaitTLS: id.ServerTLS(), Identify: m.tracker.Identify, OnUp: func(string) { d.nudge() },
+	})
+	m.reach = link.NewNodeDialer(link.NodeDialerConfig{Via: m.link, TLS: id.ClientTLS})
+	m.members = clusterv1connect.NewMemberServiceClient(m.link.HTTPClient(), link.BaseURL)
+	m.tracker.OnChange(m.followLeader)
+	if id.Member().Role == types.RoleNode && d.cfg.NodeAddr != "" {
+		return d.openDirect(ctx, m, handlers)
+	}
+	return nil
+}
+
+// followLeader closes the connections of a deposed leader, and dials the new one.
+func (m *memberRole) followLeader(known bool) {
+	m.link.Recheck()
+	if m.listener != nil {
+		m.listener.Recheck()
+	}
+	if known {
+		m.link.Redial()
+	}
 }
 
 // openServerListener opens the port on which a proxy waits for servers that it cannot dial.
@@ -107,22 +138,26 @@ func (d *daemon) memberHandlers(role types.Role) link.Handlers {
 }
 
 // openDirect opens the port on which other members connect directly to the node.
-func (d *daemon) openDirect(ctx context.Context, handlers link.Handlers) error {
+func (d *daemon) openDirect(ctx context.Context, m *memberRole, handlers link.Handlers) error {
 	l, err := listenTCP(ctx, "node-addr", d.cfg.NodeAddr)
 	if err != nil {
 		return err
 	}
 	d.closers = append(d.closers, func() error { _ = l.Close(); return nil }) // already closed if it was served
-	m := d.member
 	m.direct = l
 	m.listener = link.NewListener(link.ListenerConfig{
-		Node: types.NodeID(m.identity.Member().ID), TLS: m.identity.ServerTLS(), Identify: auth.MemberOf, Handlers: handlers, Logger: d.log,
+		Node: types.NodeID(m.identity.Member().ID), TLS: m.identity.ServerTLS(), Identify: m.tracker.Identify, Handlers: handlers, Logger: d.log,
 	})
 	asked := d.cfg.NodeAddress
 	if asked == "" {
 		asked = m.choices.Address
 	}
-	m.advertised.find = func() string { return advertised(l.Addr(), asked, m.servers()) }
+	m.advertised.find = func() string {
+		if m.group != nil && asked == "" {
+			return advertised(l.Addr(), socket.Hostname(m.group.address.address()), nil)
+		}
+		return advertised(l.Addr(), asked, m.servers())
+	}
 	m.advertised.refresh()
 	return nil
 }
@@ -154,17 +189,22 @@ func advertised(at net.Addr, asked string, servers []string) string {
 	return net.JoinHostPort(asked, port)
 }
 
-// servers returns the server addresses to try: the one used to join, those that the server advertises, and those learned through gossip.
+// servers returns the server addresses to try: the leader and the other servers that were announced, the one used to join, those that the
+// server advertises, and those learned through gossip.
 func (m *memberRole) servers() []string {
+	if m.group != nil {
+		return m.group.linkAddresses()
+	}
 	choices, err := join.ReadChoices(m.dataDir) // `cloister join` can change the server while this process runs
 	if err != nil {
 		choices = m.choices
 	}
-	all := choices.Servers(m.identity)
-	if m.gossipServers == nil {
-		return all
+	more := choices.Servers(m.identity)
+	if m.gossipServers != nil {
+		more = append(more, m.gossipServers()...)
 	}
-	for _, at := range m.gossipServers() {
+	all := slices.Clone(m.tracker.Addresses())
+	for _, at := range more {
 		if !slices.Contains(all, at) {
 			all = append(all, at)
 		}
@@ -180,7 +220,12 @@ func (m *memberRole) start(ctx context.Context, loops *errgroup.Group) {
 		}
 		return m.link.Run(ctx)
 	})
-	loops.Go(func() error { m.renew(ctx); return nil })
+	if m.group == nil {
+		loops.Go(func() error { m.renew(ctx); return nil })
+	}
+	if m.group == nil && m.serverListener == nil {
+		loops.Go(func() error { m.tracker.Watch(ctx, m.identity.ClientTLS, m.servers); return nil })
+	}
 	if m.direct != nil {
 		loops.Go(func() error { m.advertised.run(ctx); return nil })
 		loops.Go(func() error { return m.listener.Serve(ctx, m.direct) })

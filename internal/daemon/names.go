@@ -29,11 +29,15 @@ func (d *daemon) buildDNS(ctx context.Context) error {
 }
 
 // resolveName resolves a name under the domain to this host's address on the route to the client. On a joined proxy, the API's name resolves to
-// the server instead.
+// the reachable servers instead.
 func (d *daemon) resolveName(host string, asker netip.Addr) []netip.Addr {
-	if host == "api" && d.member != nil {
+	if host == "api" && !d.roles.Server && d.member != nil {
+		servers := d.member.tracker.Reachable()
+		if len(servers) == 0 {
+			servers = d.member.servers()
+		}
 		var out []netip.Addr
-		for _, at := range d.member.servers() {
+		for _, at := range servers {
 			if a, err := netip.ParseAddr(socket.Hostname(at)); err == nil {
 				out = append(out, a)
 			}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -105,7 +106,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	d.node = parts
 	if d.server != nil {
 		d.server.clients.local = parts
-		d.cluster.addLocal(parts)
+		d.server.cluster.addLocal(parts)
 	}
 	return d.lock.SetNodeID(jr.NodeID())
 }
@@ -133,7 +134,7 @@ func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Co
 	}
 	if d.member == nil {
 		parts.uplink = newUplink(d.server.Nodes)
-		deps.Server, deps.Peers = parts.uplink, d.cluster.links
+		deps.Server, deps.Peers = parts.uplink, d.server.cluster.links
 		return nil
 	}
 	return d.connectMember(ctx, parts, cfg, deps)
@@ -143,7 +144,7 @@ func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Co
 func (d *daemon) connectMember(ctx context.Context, parts *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
 	m := d.member
 	parts.uplink = newUplink(nodev1connect.NewNodeServiceClient(m.link.HTTPClient(), link.BaseURL))
-	parts.uplink.revocations = m.revocations
+	parts.uplink.revocations, parts.uplink.calls = m.revocations, &m.calls
 	deps.Server, deps.Peers = parts.uplink, m
 	cfg.Name, cfg.Address = m.choices.Name, m.advertised.address
 	labels := make(map[string]string)
@@ -165,7 +166,7 @@ func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole) error {
 		return err
 	}
 	node.localAPI, err = standalone.New(ctx, standalone.Config{
-		Dir: d.path("node"), Own: node, Templates: d.member.members.Templates, History: events{node.history}, Log: d.log,
+		Dir: d.path("node"), Own: node, Templates: d.member.members.Templates, History: events{node.history, node.history}, Log: d.log,
 		Limits: cluster.Limits{
 			MaxTimeout: d.cfg.MaxTimeout, DefaultResources: d.defaultResources(), SuspectAfter: d.cfg.SuspectAfter(),
 			DownAfter: d.cfg.NodeDownAfter,
@@ -218,11 +219,14 @@ func (d *daemon) dialViaServer(ctx context.Context, node types.NodeID) (net.Conn
 	if d.member != nil {
 		return d.member.DialPeer(ctx, node, "")
 	}
-	return d.cluster.links.DialPeer(ctx, node, "")
+	return d.server.cluster.links.DialPeer(ctx, node, "")
 }
 
 // overlayAddress returns the HOST:PORT at which other nodes reach overlay-addr, or "" if they cannot dial this node.
 func (d *daemon) overlayAddress() string {
+	if d.group != nil {
+		return withPort(cmp.Or(d.member.advertised.address(), d.group.address.address()), d.cfg.OverlayAddr)
+	}
 	if d.member != nil {
 		return withPort(d.member.advertised.address(), d.cfg.OverlayAddr)
 	}

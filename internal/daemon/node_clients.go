@@ -16,7 +16,7 @@ import (
 type nodeClients struct {
 	// local is set once, before the first request. It is nil if this process has no node.
 	local *nodeRole
-	// links is set by buildCluster.
+	// links is set by buildHub.
 	links atomic.Pointer[links]
 }
 

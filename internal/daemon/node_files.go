@@ -50,7 +50,7 @@ func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*jo
 		return nil, errdefs.Conflictf("the journal in %s belongs to node %s, but this host joined as %s: run `cloister leave --force` to delete both, then join again",
 			d.path("node"), jr.NodeID(), known)
 	}
-	if d.server != nil {
+	if d.roles.Server {
 		if err := d.recordOwnNode(jr.NodeID()); err != nil { // a full disk must not prevent a start
 			d.log.WarnContext(ctx, "node ID not stored for backups", slog.Any("err", err))
 		}

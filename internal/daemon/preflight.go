@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/internal/proxy"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Preflight checks whether this host can run with the settings. Resources in use by a running daemon of the same data directory are treated
@@ -107,7 +108,9 @@ func incoming(cfg *config.Config) []string {
 		}
 	}
 	add(fresh || is.Role == types.RoleServer, cfg.ClusterAddr, "tcp")
-	add(fresh || is.Role == types.RoleNode, cfg.NodeAddr, "tcp")
+	replicated := store.IsReplicated(datadir.StoreDir(cfg.DataDir))
+	add(fresh || is.Role == types.RoleNode || replicated && !cfg.ServerOnly, cfg.NodeAddr, "tcp")
+	add(fresh || replicated, cfg.StoreAddr, "tcp")
 	add(is.Role == types.RoleProxy, cfg.LinkAddr, "tcp")
 	add(is.Role != types.RoleProxy && !cfg.ServerOnly, cfg.OverlayAddr, "udp")
 	add(launched, cfg.MemberAddr, "tcp")

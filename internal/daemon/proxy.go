@@ -22,6 +22,8 @@ type proxyRole struct {
 	handler *proxy.Proxy
 	// table is a replica of the server's routes. It is nil if the server is in the same process.
 	table *routetable.Table
+	// member has the link to the server. It is nil unless table is set.
+	member *memberRole
 	// Server is the server in the same process. It is nil if table is set.
 	*server.Server
 }
@@ -41,15 +43,18 @@ func (d *daemon) buildProxy(context.Context) error {
 		p.Server = d.server.Server
 		cfg.Router, cfg.Dialer, cfg.Signatures = p.Router(), d.server.clients, p.Routing
 	} else {
+		if p.member = d.member; d.group != nil {
+			p.member = d.group.proxy
+		}
 		table, err := routetable.New(routetable.Config{
-			Server: proxyv1connect.NewRouteServiceClient(d.member.link.HTTPClient(), link.BaseURL), Logger: d.log, Registerer: d.metrics,
+			Server: proxyv1connect.NewRouteServiceClient(p.member.link.HTTPClient(), link.BaseURL), Logger: d.log, Registerer: d.metrics,
 			Self: func() routetable.Self { return d.proxySelf(p.handler) },
 		})
 		if err != nil {
 			return fmt.Errorf("build routing table: %w", err)
 		}
 		p.table = table
-		cfg.Router, cfg.Dialer, cfg.Signatures = table, remoteGuests{table, d.member.reach}, table
+		cfg.Router, cfg.Dialer, cfg.Signatures = table, remoteGuests{table, p.member.reach, d.node}, table
 	}
 	var err error
 	if p.handler, err = proxy.New(cfg); err != nil {
@@ -81,10 +86,15 @@ func (p *proxyRole) wait(ctx context.Context) {
 type remoteGuests struct {
 	table *routetable.Table
 	reach *link.NodeDialer
+	// local is the node in this process, or nil.
+	local *nodeRole
 }
 
 // DialGuest connects to a port of a sandbox.
 func (g remoteGuests) DialGuest(ctx context.Context, node types.NodeID, id types.SandboxID, port uint16) (net.Conn, error) {
+	if g.local != nil && node == g.local.agent.NodeID() {
+		return g.local.dialFor(ctx, types.Member{}, id, port)
+	}
 	at, _ := g.table.Node(node) // an unknown node is reached through the server
 	return g.reach.Dial(ctx, link.Endpoint{Node: node, Address: at.Address}, link.GuestHead(node, id, port))
 }

@@ -27,12 +27,15 @@ func (d *daemon) isReady() bool {
 // announceShutdown announces the shutdown before the listeners close. It fails /readyz and, on a member, notifies the server.
 func (d *daemon) announceShutdown(ctx context.Context) {
 	d.stopping.Store(true)
+	if d.group != nil {
+		d.group.retire(ctx)
+	}
 	if d.node != nil && d.member != nil && d.member.link.Connected() {
 		ctx, cancel := context.WithTimeout(ctx, shutdownNoticeTimeout)
 		d.node.agent.AnnounceShutdown(ctx)
 		cancel()
 	}
-	if d.proxy == nil || d.proxy.table == nil || !d.member.link.Connected() {
+	if d.proxy == nil || d.proxy.table == nil || !d.proxy.member.link.Connected() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutdownNoticeTimeout)

@@ -38,8 +38,11 @@ func (d *daemon) reloadSettings(ctx context.Context) {
 		policy, err = cfg.SchedulerPolicy()
 	}
 	inForce := false
-	if err == nil && d.server != nil {
-		inForce, err = d.server.Nodes.ReloadSchedulerPolicy(ctx, policy)
+	if err == nil {
+		d.policy.Store(&policy)
+	}
+	if s := d.leading.Load(); err == nil && s != nil {
+		inForce, err = s.Nodes.ReloadSchedulerPolicy(ctx, policy)
 	}
 	if err != nil {
 		d.log.LogAttrs(ctx, slog.LevelError, "settings not reloaded; the previous settings remain in effect", slog.Any("err", err))

@@ -3,99 +3,170 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
 	"github.com/cloister-dev/cloister/internal/server"
-	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/history"
-	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/iam/sso"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
+	"github.com/cloister-dev/cloister/internal/server/replication"
+	"github.com/cloister-dev/cloister/internal/server/restore"
+	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/store"
+	"github.com/cloister-dev/cloister/internal/server/webhook"
+	"github.com/prometheus/client_golang/prometheus"
 )
 
-// serverRole is the control plane.
+// serverRole is the control plane: of a single server for the life of the process, or of a leader for one term.
 type serverRole struct {
-	store   *store.Store
-	history *history.History
-	audit   *audit.Log
 	*server.Server
+
+	host    *daemon
+	store   *store.Store
+	files   *serverFiles
+	cluster *clusterRole
 	clients *nodeClients
-	leader  *leader
+	expiry  *expiryLoop
 	logs    *clusterLogs
 	backups *backup.Service
+	metrics *prometheus.Registry
+	// keys admits hosts that have the launch token. It is nil unless this server was launched.
+	keys *discovery.Keys
 }
 
-func (d *daemon) buildServer(ctx context.Context) error {
+// planeConfig has what differs between the control plane of a single server and that of a leader.
+type planeConfig struct {
+	store   *store.Store
+	files   *serverFiles
+	metrics *prometheus.Registry
+	// id is the server's ID. self describes the server.
+	id   string
+	term types.Term
+	self func() types.Server
+	// writer stores events and usage.
+	writer historyWriter
+	// leader is nil on a single server.
+	leader *servers.Leader
+}
+
+// buildSingleServer builds the control plane of a cluster's only server.
+func (d *daemon) buildSingleServer(ctx context.Context) error {
 	if err := join.CheckNotMember(d.cfg.DataDir); err != nil {
 		return err
 	}
-	st, err := store.Open(ctx, store.Config{Dir: d.path("server", "store"), Logger: d.log})
+	st, err := store.Open(ctx, store.Config{Dir: datadir.StoreDir(d.cfg.DataDir), Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("open store: %w", err)
 	}
 	d.closers = append(d.closers, st.Close)
-	hist, err := history.Open(ctx, history.Config{
-		Path: d.path("server", "history.db"), Logger: d.log, MaxAge: d.cfg.EventRetention, MaxEvents: int64(d.cfg.MaxEvents),
-	})
-	if err != nil {
-		return fmt.Errorf("open history: %w", err)
-	}
-	d.closers = append(d.closers, hist.Close)
-	if d.cluster, err = d.newCluster(ctx, st); err != nil {
-		return err
-	}
-	policy, err := d.cfg.SchedulerPolicy()
+	files, err := d.openServerFiles(ctx, st, false)
 	if err != nil {
 		return err
 	}
-	grants, err := d.cfg.Grants()
+	d.closers = append(d.closers, files.history.Close)
+	cfg := planeConfig{store: st, files: files, metrics: d.metrics, writer: files.history, self: d.describeSingleServer}
+	clusterID, err := st.ClusterID(ctx)
 	if err != nil {
+		return fmt.Errorf("read the cluster ID: %w", err)
+	}
+	cfg.id = clusterID[:serverIDLen]
+	if cfg.term.Era, err = st.Era(ctx); err == nil && restore.IsPending(d.path("server")) {
+		cfg.term.Era, err = st.BeginEra(ctx, time.Now()) // members then reject the server from before the restore
+	}
+	if err != nil {
+		return fmt.Errorf("read the era: %w", err)
+	}
+	if d.server, err = d.newServer(ctx, &cfg); err != nil {
 		return err
 	}
-	classes, err := d.cfg.Classes()
-	if err != nil {
+	d.leading.Store(d.server)
+	d.closers = append(d.closers, d.server.cluster.close)
+	if expected, err := d.server.membersExpected(ctx); err != nil || !expected {
 		return err
 	}
-	sentries, err := trustedSentries(ctx, st)
-	if err != nil {
-		return err
-	}
-	fleet := &nodeClients{}
-	ctl, err := server.New(ctx, server.Config{
-		Agents: fleet, Templates: st, Nodes: st, Settings: st, Policies: st,
-		Projects: st, Volumes: st, Networks: st, NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes, NodeFiles: fleet.files, DialGuest: fleet.DialGuest, VMs: st, Workshops: st, VMClients: fleet.vmService, VMSSHAddress: d.sshGatewayAddress(), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk, Users: st, Provider: d.provider(), Grants: grants,
-		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Keys: keyring{st}, History: events{hist}, Usage: hist, Log: d.log,
-		Limits:    d.limits(),
-		Authority: d.cluster.ca, Members: st, Tokens: st, Gate: d.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), Presences: st, DialedProxies: d.cluster.proxies,
-		Policy: policy,
-		Dir:    d.path("server"), UploadDir: d.path("server", "uploads"), WebhookDir: d.path("server", "webhooks"), Outbound: d.outboundRules(),
-		About: d.about(sentries),
-	})
-	if err != nil {
-		return fmt.Errorf("build server: %w", err)
-	}
-	record, err := d.openAudit(ctx, st, ctl.Cluster)
-	if err != nil {
-		return err
-	}
-	d.server = &serverRole{
-		store: st, history: hist, audit: record, Server: ctl, clients: fleet, leader: newLeader(d.cfg, st, ctl, d.log, d.metrics),
-		logs: newClusterLogs(d),
-	}
-	d.server.backups, err = newBackups(ctx, d)
-	ctl.Logs, ctl.Backups = d.server.logs, d.server.backups
-	return err
+	return d.server.cluster.Open(ctx)
 }
+
+// newServer builds a control plane. It starts no goroutines and opens no ports.
+func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRole, err error) {
+	s = &serverRole{host: d, store: plane.store, files: plane.files, metrics: plane.metrics, clients: &nodeClients{}}
+	if s.cluster, err = d.newCluster(ctx, plane); err != nil {
+		return nil, err
+	}
+	cfg, err := s.config(ctx, plane)
+	if err != nil {
+		return nil, err
+	}
+	if s.Server, err = server.New(ctx, cfg); err != nil {
+		return nil, fmt.Errorf("build server: %w", err)
+	}
+	if plane.leader != nil {
+		plane.leader.Feed = replication.NewFeed(s.Cluster.Index)
+	}
+	s.Servers = servers.New(servers.Config{
+		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: d.grow, Leader: plane.leader,
+	})
+	s.metrics.MustRegister(s.Servers.Collector())
+	s.expiry, s.logs = newExpiryLoop(d.cfg, s.Server, d.log, s.metrics), newClusterLogs(s)
+	if s.backups, err = s.newBackups(ctx); err != nil {
+		return nil, err
+	}
+	s.Logs, s.Backups = s.logs, s.backups
+	return s, s.buildHub(ctx)
+}
+
+// config returns the configuration of the control plane.
+func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Config, error) {
+	d, st := s.host, s.store
+	policy, policyErr := d.cfg.SchedulerPolicy()
+	grants, grantsErr := d.cfg.Grants()
+	classes, classesErr := d.cfg.Classes()
+	sentries, sentriesErr := trustedSentries(ctx, st)
+	format, err := st.Format(ctx)
+	if err = errors.Join(policyErr, grantsErr, classesErr, sentriesErr, err); err != nil {
+		return server.Config{}, err
+	}
+	cfg := server.Config{
+		Templates: st, Nodes: st, Settings: st, Policies: st, Projects: st, Volumes: st, Networks: st, VMs: st, Workshops: st, Users: st,
+		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Members: st, Tokens: st, Presences: st, Keys: keyring{st},
+		Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
+		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
+		VMSSHAddress: d.sshGatewayAddress(), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
+		Provider: d.provider(), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),
+		History: events{s.files.history, plane.writer}, Usage: usage{s.files.history, plane.writer},
+		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
+		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Outbound: d.outboundRules(),
+	}
+	if format >= store.FormatDocuments {
+		cfg.Webhooks = st.Documents(webhookDocuments)
+	}
+	if plane.leader != nil {
+		cfg.Limits.TemplatePlacement = cmp.Or(cfg.Limits.TemplatePlacement, minTemplateCopies)
+		cfg.ReplicateImage = func(ctx context.Context, digest, path string) (func(), error) {
+			return s.Servers.ReplicateImage(ctx, digest, path)
+		}
+	}
+	return cfg, nil
+}
+
+// minTemplateCopies is the number of nodes that have each template in a cluster with several servers, so that any one host can fail.
+const minTemplateCopies = 2
+
+// The kinds of store.Documents.
+const (
+	webhookDocuments = "webhooks"
+	serverDocuments  = "server"
+)
 
 // limits returns the server's limits.
 func (d *daemon) limits() cluster.Limits {
@@ -141,123 +212,11 @@ func (d *daemon) defaultResources() types.Resources {
 
 func (s *serverRole) start(ctx context.Context, loops *errgroup.Group) {
 	loops.Go(func() error { return s.store.Run(ctx) })
-	loops.Go(func() error { return s.history.Run(ctx) })
-	loops.Go(func() error { return s.audit.Run(ctx) })
 	loops.Go(func() error { return s.Run(ctx) })
-	loops.Go(func() error { s.backups.Run(ctx); return nil })
-	s.leader.start(ctx, loops)
-}
-
-// keyring creates and looks up API keys in the store.
-type keyring struct{ store *store.Store }
-
-// CreateKey generates a key and stores its hash.
-func (k keyring) CreateKey(ctx context.Context, req apikeys.KeyRequest) (apikeys.Key, string, error) {
-	made, err := auth.NewKey()
-	if err != nil {
-		return apikeys.Key{}, "", fmt.Errorf("generate key: %w", err)
+	for _, run := range []func(context.Context){s.backups.Run, s.expiry.run, s.Servers.Run} {
+		loops.Go(func() error { run(ctx); return nil })
 	}
-	next := store.Key{
-		Name: req.Name, Hash: made.Hash, Hint: made.Hint, Role: req.Role, Project: req.Project, Permissions: req.Permissions, Ancestors: req.Ancestors, User: req.User, Session: req.Session,
-		SignedIn: req.SignedIn, ExpiresAt: req.ExpiresAt,
-	}
-	next.Admin = keyInfo(next).IsClusterAdmin()
-	kept, err := k.store.CreateKey(ctx, next)
-	if err != nil {
-		return apikeys.Key{}, "", err
-	}
-	return keyInfo(kept), made.Secret, nil
-}
-
-// Keys lists the keys.
-func (k keyring) Keys(ctx context.Context) ([]apikeys.Key, error) {
-	kept, err := k.store.Keys(ctx)
-	if err != nil {
-		return nil, err
-	}
-	out := make([]apikeys.Key, 0, len(kept))
-	for _, one := range kept {
-		out = append(out, keyInfo(one))
-	}
-	return out, nil
-}
-
-// KeyByID finds a key in memory.
-func (k keyring) KeyByID(id string) (apikeys.Key, bool) {
-	kept, ok := k.store.KeyByID(id)
-	return keyInfo(kept), ok
-}
-
-// UserKeys finds the keys and sessions of a user in memory.
-func (k keyring) UserKeys(u types.UserRef) []apikeys.Key {
-	kept := k.store.UserKeys(u)
-	out := make([]apikeys.Key, 0, len(kept))
-	for _, one := range kept {
-		out = append(out, keyInfo(one))
-	}
-	return out
-}
-
-// RenameKey renames a key.
-func (k keyring) RenameKey(ctx context.Context, id, name string) (apikeys.Key, error) {
-	kept, err := k.store.RenameKey(ctx, id, name)
-	return keyInfo(kept), err
-}
-
-// RevokeKey revokes a key.
-func (k keyring) RevokeKey(ctx context.Context, id string) error { return k.store.RevokeKey(ctx, id) }
-
-// Authenticate returns the key for a secret, or ErrNotFound. For an expired or revoked key, the error is an EndedError. It reads only from
-// memory.
-func (k keyring) Authenticate(_ context.Context, secret string) (apikeys.Key, error) {
-	hash := auth.Hash(secret)
-	found, err := k.store.KeyByHash(hash)
-	if err != nil {
-		if was, ended := k.store.EndedByHash(hash); ended {
-			err = &apikeys.EndedError{Key: keyInfo(was.Key), RevokedAt: was.RevokedAt}
-		}
-		return apikeys.Key{}, err
-	}
-	k.store.NoteKeyUse(found.ID)
-	return keyInfo(found), nil
-}
-
-func keyInfo(k store.Key) apikeys.Key {
-	return apikeys.Key{
-		ID: k.ID, Name: k.Name, Project: k.Project, Hint: k.Hint, Role: cmp.Or(k.Role, types.KeyAdmin), Permissions: k.Permissions, Ancestors: k.Ancestors, User: k.User, Session: k.Session,
-		SignedIn: k.SignedIn, CreatedAt: k.CreatedAt, ExpiresAt: k.ExpiresAt, LastUsedAt: k.LastUsedAt,
-	}
-}
-
-// events stores the server's events in the history.
-type events struct{ history *history.History }
-
-// Append stores events.
-func (e events) Append(ctx context.Context, all []cluster.Event) error {
-	out := make([]history.Event, 0, len(all))
-	for _, one := range all {
-		out = append(out, history.Event{
-			Time: one.Time, Type: one.Type, NodeID: one.NodeID, Sequence: one.Sequence, SandboxID: one.SandboxID, Project: one.Project,
-			Message: one.Message, Fields: one.Fields, Metadata: one.Metadata,
-		})
-	}
-	return e.history.Append(ctx, out)
-}
-
-// Query returns the matching events.
-func (e events) Query(ctx context.Context, q cluster.EventQuery) ([]cluster.Event, error) {
-	found, err := e.history.Query(ctx, history.Query{Scope: q.Scope, Sandbox: q.SandboxID, Type: q.Type, Since: q.Since, After: q.After, Limit: q.Limit})
-	if err != nil {
-		return nil, err
-	}
-	out := make([]cluster.Event, 0, len(found))
-	for _, one := range found {
-		out = append(out, cluster.Event{
-			ID: one.ID, Time: one.Time, Type: one.Type, NodeID: one.NodeID, SandboxID: one.SandboxID, Project: one.Project, Sequence: one.Sequence,
-			Message: one.Message, Fields: one.Fields, Metadata: one.Metadata,
-		})
-	}
-	return out, nil
+	s.cluster.start(ctx, loops)
 }
 
 // orNone converts certificate-grace for the server, for which 0 means the default and -1 means none.

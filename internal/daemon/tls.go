@@ -24,7 +24,7 @@ type security struct {
 // security returns the TLS policy for the settings. With tls-cert, all connections use TLS. With the local CA's certificate, plain HTTP is
 // allowed on loopback, or everywhere if insecure-listen is set.
 func (d *daemon) security(ctx context.Context) (security, error) {
-	if d.server != nil {
+	if d.roles.Server {
 		if err := d.openCertificate(ctx); err != nil {
 			return security{}, err
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
+	"github.com/cloister-dev/cloister/internal/server/servers"
 )
 
 // StopTimeout returns how long a daemon may take to stop before it is killed.
@@ -27,19 +28,18 @@ func (d upgrades) newAgent() *upgrade.Agent {
 	})
 }
 
-// handle adds the routes of the Unix socket. The API's listeners must never have them.
-func (d upgrades) handle(mux *http.ServeMux) {
+// relay returns the relay of a control plane, which reaches the agents of all hosts.
+func (d upgrades) relay(s *serverRole) upgrade.Relay {
 	agent := d.newAgent()
-	mux.Handle("GET "+upgrade.Path, agent)
-	if d.server == nil {
-		return
-	}
-	upgrade.Relay{Hosts: d.hosts, Audit: d.server.audit.Add, Client: func(h upgrade.Host) *http.Client {
-		if h.Role == types.RoleServer {
+	return upgrade.Relay{Hosts: s.upgradeHosts, Audit: s.files.audit.Add, Client: func(h upgrade.Host) *http.Client {
+		switch {
+		case h.Role != types.RoleServer:
+			return s.cluster.hub.BulkClient(types.Member{Role: h.Role, ID: h.ID})
+		case h.Leader:
 			return &http.Client{Transport: directTransport{handler: agent}}
 		}
-		return d.cluster.hub.BulkClient(types.Member{Role: h.Role, ID: h.ID})
-	}}.Handle(mux)
+		return d.group.elector.Client(h.Address)
+	}}
 }
 
 // withAgent adds the upgrade agent to a member's artifact handler. Other nodes can reach that handler too, but only servers may upgrade.
@@ -57,6 +57,8 @@ func (d upgrades) withAgent(artifacts http.Handler) http.Handler {
 // describe adds the daemon's readiness and VMs to a status.
 func (d upgrades) describe(st *upgrade.Status) {
 	switch {
+	case d.group != nil && d.group.elector.Leaderless() > 0:
+		st.Unready = "the servers have no leader"
 	case d.member != nil && !d.member.link.Connected():
 		st.Unready = "it has not reconnected to the server"
 	case d.node != nil && !d.node.uplink.reported():
@@ -74,13 +76,13 @@ func (d upgrades) describe(st *upgrade.Status) {
 	}
 }
 
-// hosts returns the server and its members, with the versions that they last reported.
-func (d upgrades) hosts(ctx context.Context) ([]upgrade.Host, error) {
-	members, err := d.server.Membership.ListMembers(ctx)
+// upgradeHosts returns the servers and the members, with the versions that they last reported.
+func (s *serverRole) upgradeHosts(ctx context.Context) ([]upgrade.Host, error) {
+	members, err := s.Membership.ListMembers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	proxies, err := d.server.Routing.ListProxies(ctx)
+	proxies, err := s.Routing.ListProxies(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +90,23 @@ func (d upgrades) hosts(ctx context.Context) ([]upgrade.Host, error) {
 	for i := range proxies {
 		versions[proxies[i].ID] = proxies[i].Version
 	}
-	nodes := d.server.Cluster.Nodes.List(time.Now())
+	nodes := s.Cluster.Nodes.List(time.Now())
 	for i := range nodes {
 		versions[string(nodes[i].ID)] = nodes[i].Version
 	}
-	hosts := []upgrade.Host{{ID: d.cluster.identity.Member().ID, Name: d.cfg.NodeName, Role: types.RoleServer, Version: d.version}}
+	all, err := s.Servers.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var hosts []upgrade.Host
+	for i := range all.Servers {
+		one := &all.Servers[i]
+		h := upgrade.Host{ID: one.ID, Name: one.Name, Role: types.RoleServer, Version: one.Version, Leader: one.Role == servers.RoleLeader, Address: one.Address}
+		if s.host.group != nil {
+			h.Node = string(one.Node)
+		}
+		hosts = append(hosts, h)
+	}
 	for i := range members {
 		m := &members[i]
 		hosts = append(hosts, upgrade.Host{ID: m.ID, Name: m.Name, Role: m.Role, Version: versions[m.ID]})

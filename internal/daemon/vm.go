@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -120,20 +121,28 @@ func (d *daemon) openSSHGateway(ctx context.Context) error {
 	if d.cfg.VMSSHAddr == "" {
 		return nil
 	}
-	seed, err := d.server.store.Secret(ctx, "machine-ssh-host", ed25519.SeedSize)
-	if err != nil {
-		return fmt.Errorf("read the SSH host key: %w", err)
-	}
-	gateway, err := sshgateway.New(d.server.VMs, seed, d.log)
-	if err != nil {
-		return err
-	}
 	l, err := d.listenPublic(ctx, "vm-ssh-addr", d.cfg.VMSSHAddr)
 	if err != nil {
 		return err
 	}
 	l = socket.Limit(l, sshConnections)
-	d.log.InfoContext(ctx, "VM SSH gateway listening", slog.String("addr", l.Addr().String()), slog.String("host_key", gateway.Fingerprint()))
-	d.addEndpoint(&endpoint{name: "vm-ssh-addr", listener: l, serve: func(ctx context.Context, _ time.Duration) error { return gateway.Serve(ctx, l) }})
+	attrs, serve := []any{slog.String("addr", l.Addr().String())}, func(ctx context.Context, l net.Listener) error { return d.group.elector.ServeSSH(ctx, l) }
+	if d.server != nil {
+		gateway, err := d.server.sshGateway(ctx)
+		if err != nil {
+			return errors.Join(err, l.Close())
+		}
+		attrs, serve = append(attrs, slog.String("host_key", gateway.Fingerprint())), gateway.Serve
+	}
+	d.log.InfoContext(ctx, "VM SSH gateway listening", attrs...)
+	d.addEndpoint(&endpoint{name: "vm-ssh-addr", listener: l, serve: func(ctx context.Context, _ time.Duration) error { return serve(ctx, l) }})
 	return nil
+}
+
+func (s *serverRole) sshGateway(ctx context.Context) (*sshgateway.Gateway, error) {
+	seed, err := s.store.Secret(ctx, "machine-ssh-host", ed25519.SeedSize)
+	if err != nil {
+		return nil, fmt.Errorf("read the SSH host key: %w", err)
+	}
+	return sshgateway.New(s.VMs, seed, s.host.log)
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
@@ -79,6 +80,8 @@ type Config struct {
 	Workshops workshop.Records
 	// ConvertImage converts disk images from other formats. It may be nil.
 	ConvertImage vmimages.Convert
+	// ReplicateImage copies a new disk image to the other servers. It is nil on a single server.
+	ReplicateImage vmimages.Replicate
 	// DebianImage builds disk images from Debian packages. It may be nil.
 	DebianImage vmimages.Debian
 	// Usage stores project usage. If it is nil, as on a node, usage is not recorded.
@@ -123,10 +126,10 @@ type Config struct {
 	Dir string
 	// UploadDir stores the files that builds copy from. It is created with the first upload.
 	UploadDir string
-	// WebhookDir stores the webhooks, which are disabled if it is empty. Outbound restricts the connections made on behalf of callers other
+	// Webhooks stores the webhooks, which are disabled if it is nil. Outbound restricts the connections made on behalf of callers other
 	// than cluster administrators.
-	WebhookDir string
-	Outbound   safedial.Rules
+	Webhooks webhook.Records
+	Outbound safedial.Rules
 }
 
 // Server has the components of the control plane.
@@ -150,7 +153,9 @@ type Server struct {
 	Workshops  *workshop.Manager
 	Migration  *migration.Migrator
 	Nodes      *nodes.Manager
-	Restore    *restore.Manager
+	// Servers is set by the daemon. It is nil on a node.
+	Servers *servers.Manager
+	Restore *restore.Manager
 	// Logs and Backups are set by the daemon of a server, and nil on a node.
 	Logs    Logs
 	Backups Backups
@@ -171,7 +176,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("read node settings: %w", err)
 	}
 	cfg.Random = cmp.Or[scheduler.Source](cfg.Random, rand.NewPCG(rand.Uint64(), rand.Uint64())) //nolint:gosec // only balances load
-	s := &Server{Webhooks: webhook.New(webhook.Config{Dir: cfg.WebhookDir, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
+	s := &Server{Webhooks: webhook.New(webhook.Config{Records: cfg.Webhooks, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
 	s.Cluster, err = cluster.New(ctx, cluster.Config{
 		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
 		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Nodes: known, Settings: wanted, CopySecret: keys.copies,
@@ -186,7 +191,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
 	}
-	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, Debian: cfg.DebianImage})
+	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
 	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keys.vms, SSHAddress: cfg.VMSSHAddress})
 	s.Liveness = liveness.New(s.Cluster, cfg.Presences)
 	s.Membership = membership.New(s.Cluster, s.Templates, s.Liveness, membership.Config{

@@ -35,8 +35,10 @@ type Shape struct {
 
 // Cluster is a server, nodes and proxies, each on its own host in one lab.
 type Cluster struct {
-	Lab            *Lab
+	Lab *Lab
+	// Server is the server that Client, Token and Join use. Servers are all of them.
 	Server         *Machine
+	Servers        []*Machine
 	Nodes, Proxies []*Machine
 
 	tb    testing.TB
@@ -50,6 +52,7 @@ func NewCluster(tb testing.TB, s Shape) *Cluster {
 	c := &Cluster{Lab: NewLab(tb), tb: tb, flags: append([]string{"--base-sources", "dir:" + tree}, s.Flags...)}
 	c.Lab.disk, c.Lab.program = s.Disk, s.Program
 	c.Server = c.Lab.Machine("server")
+	c.Servers = []*Machine{c.Server}
 	role := "server"
 	if s.AllInOne {
 		role = "up"
@@ -106,6 +109,9 @@ func (c *Cluster) Join(m *Machine, role string, flags ...string) *Machine {
 	token := c.Token(role)
 	args := append([]string{"join", net.JoinHostPort(c.Server.Addr.String(), "3003"), "--token", token.Text, "--role", role}, c.flags...)
 	m.Start(append(args, flags...)...)
+	if role == "server" {
+		role = "run" // `cloister server` would start no node
+	}
 	m.starts = append(m.starts, append([]string{role}, c.flags...))
 	return m
 }

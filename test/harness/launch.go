@@ -40,7 +40,7 @@ func Gather(tb testing.TB, lab *Lab, machines ...*Machine) *Cluster {
 			}
 		}
 	})
-	return &Cluster{Lab: lab, Server: machines[0], Nodes: machines, tb: tb}
+	return &Cluster{Lab: lab, Server: machines[0], Servers: machines[:1], Nodes: machines, tb: tb}
 }
 
 // maxShown is the number of bytes of a host's log that a failed test prints.

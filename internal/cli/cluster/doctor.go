@@ -40,7 +40,7 @@ func (cc clusterCommands) doctorCommand() *cobra.Command {
 			return err
 		}
 		findings := slices.Concat(daemon.Preflight(c.Context(), cfg), certificateFindings(c.Context(), cfg.DataDir), addressFindings(c.Context(), cfg.DataDir),
-			backupFindings(c.Context(), cfg.DataDir))
+			serverFindings(c.Context(), cfg.DataDir), backupFindings(c.Context(), cfg.DataDir))
 		if ignored := (config.Host{}).IgnoredVariables(); len(ignored) > 0 && at.Unit == config.MainUnit {
 			findings = append(findings, preflight.Finding{
 				Check: "variables", Level: preflight.LevelWarn, Detail: strings.Join(ignored, "; "), Remedy: "correct " + config.VariablesFile,

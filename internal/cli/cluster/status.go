@@ -49,6 +49,9 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 			}
 			return cc.Print(st, func(w io.Writer) {
 				statusTable(w, st)
+				if st.Project == "" {
+					serverRows(c.Context(), w, cn.API)
+				}
 				if st.Member == nil && st.Project == "" {
 					certificateRows(c.Context(), w, cn.API)
 				}

@@ -73,7 +73,7 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 		Long: "Create a join token and print the command that joins a host with it. It is shown only once.\n\n" +
 			"The token also identifies this cluster, so the joining host accepts no other server. Creating the\n" +
 			"first token opens the join port, `cluster-addr`.",
-		Example: "  cloister token create\n  cloister token create --role proxy --ttl 10m\n  cloister token create --uses 0 --ttl 24h --replace",
+		Example: "  cloister token create\n  cloister token create --role proxy --ttl 10m\n  cloister token create --role server\n  cloister token create --uses 0 --ttl 24h --replace",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if ttl < time.Second {
@@ -90,11 +90,11 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 			return cc.printNewToken(t)
 		},
 	}
-	c.Flags().StringVar(&role, "role", role, "role of the joining host: node or proxy")
+	c.Flags().StringVar(&role, "role", role, "role of the joining host: node, proxy or server; a server receives all secrets of the cluster")
 	config.DurationVar(c.Flags(), &ttl, "ttl", ttl, "lifetime of the token, from 1s to 720h")
 	c.Flags().IntVar(&uses, "uses", uses, "number of hosts that can join with the token; 0 for no limit")
 	c.Flags().BoolVar(&replace, "replace", false, "let a host replace a down node of the same name; that node's paused sandboxes are\nrecovered from their replicas, and the node is removed")
-	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy"}, cobra.ShellCompDirectiveNoFileComp))
+	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }
 

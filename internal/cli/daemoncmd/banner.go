@@ -43,6 +43,10 @@ func (dc commands) banner(r *daemon.Ready) {
 func startText(r *daemon.Ready) string {
 	took := r.Took.Round(time.Millisecond)
 	switch {
+	case r.NoLeader:
+		return fmt.Sprintf("\nCloister is running (%s) as one of %d servers, but they have no leader yet: start the others. `cloister server ls` lists them.\n\n", took, r.Servers)
+	case r.Servers > 0:
+		return fmt.Sprintf("\nCloister is ready (%s) as one of %d servers. `cloister server ls` lists them.\n\n", took, r.Servers)
 	case r.NoTemplate != "":
 		return fmt.Sprintf("\nCloister is running (%s), but its default template is missing, so it cannot create sandboxes yet: %s.\n\n"+
 			"It keeps retrying; `cloister wait --for schedulable` returns once the template exists. On an offline host, import templates with\n"+

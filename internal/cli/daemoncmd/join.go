@@ -25,15 +25,18 @@ func (dc commands) joinCommand() *cobra.Command {
 	var o join.Options
 	c := &cobra.Command{
 		Use:   "join SERVER --token TOKEN",
-		Short: "Join this host to a cluster as a node or proxy",
-		Long: "Join this host to the cluster at SERVER as a node or proxy, and start that role.\n\n" +
+		Short: "Join this host to a cluster as a node, proxy or server",
+		Long: "Join this host to the cluster at SERVER as a node, proxy or server, and start that role.\n\n" +
 			"Get the token from `cloister token create` on the server. It also authenticates the server. The host\n" +
 			"stores its identity in the data directory, so you can safely repeat the command. Start the role\n" +
-			"again later with `cloister node` or `cloister proxy`.\n\n" +
+			"again later with `cloister resume`.\n\n" +
+			"A server also runs a node and a proxy, as with `cloister up`, unless server-only is set. A node becomes a\n" +
+			"server if you stop its daemon and join again with a server token; its sandboxes keep running.\n\n" +
 			"After the server's address has changed, run `cloister join NEW-ADDRESS` on each member. It needs no\n" +
 			"token.",
 		Example: "  cloister join 192.0.2.1 --token TOKEN --detach\n  cloister join 192.0.2.1 --token TOKEN --label rack=b --address 192.0.2.7\n" +
-			"  cloister join 192.0.2.1 --token TOKEN --role proxy --proxy-addr 0.0.0.0:3002 --insecure-listen\n  cloister join --env-file .env --detach",
+			"  cloister join 192.0.2.1 --token TOKEN --role proxy --proxy-addr 0.0.0.0:3002 --insecure-listen\n" +
+			"  cloister join 192.0.2.1 --token TOKEN --role server --detach\n  cloister join --env-file .env --detach",
 		Args: func(c *cobra.Command, args []string) error {
 			if start.envFile != "" && len(args) == 0 {
 				return nil
@@ -43,18 +46,18 @@ func (dc commands) joinCommand() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&o.Token, "token", "", "join `token`, from `cloister token create` on the server [CLOISTER_JOIN_TOKEN]")
-	f.StringVar(&o.Role, "role", "node", "`role` of this host: node or proxy, as the token allows")
+	f.StringVar(&o.Role, "role", "node", "`role` of this host: node, proxy or server, as the token allows")
 	f.StringVar(&o.Name, "name", "", "`name` of this member (default: the node-name setting, or the host name)")
 	f.StringArrayVar(&o.Labels, "label", nil, "node label, as `KEY=VALUE` (repeatable)")
-	f.StringVar(&o.Address, "address", "", "`IP` or HOST:PORT where other hosts reach this node (default: its address on the route to the server)")
-	f.BoolVar(&noStart, "no-start", false, "join without starting the role; start it later with 'cloister node' or 'cloister proxy'")
+	f.StringVar(&o.Address, "address", "", "`IP` or HOST:PORT where other hosts reach this node or server (default: its address on the route to the server)")
+	f.BoolVar(&noStart, "no-start", false, "join without starting the role; start it later with 'cloister resume'")
 	start.registerEnvFile(c)
 	start.register(c)
 	f.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
 		own := []string{"token", "role", "name", "label", "address", "no-start", "env-file", "no-service", "detach", "data-dir", "config", "help"}
 		f.Hidden = f.Hidden || !slices.Contains(own, f.Name)
 	})
-	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy"}, cobra.ShellCompDirectiveNoFileComp))
+	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))
 	c.RunE = func(c *cobra.Command, args []string) error {
 		s, err := dc.prepareJoin(c, &start, &o)
 		if err != nil {
@@ -86,13 +89,14 @@ func (dc commands) prepareJoin(c *cobra.Command, f *startFlags, o *join.Options)
 }
 
 func (dc commands) join(ctx context.Context, s *settings, o join.Options, envFile string) (join.Result, error) {
-	if err := (daemon.Roles{Node: o.Role == "node", Proxy: o.Role == "proxy"}).Check(s.Config); err != nil {
+	if err := joinedRoles(o.Role, s.Config).Check(s.Config); err != nil {
 		return join.Result{}, &command.UsageError{Err: err}
 	}
 	is, _ := join.ReadState(s.DataDir) // Join reports a data directory that cannot be read
 	switch {
 	case o.Token == "" && is.ID != "":
-		return join.SetServer(s.DataDir, o.Server)
+		m, err := join.SetServer(s.DataDir, o.Server)
+		return m, errors.Join(err, join.ForgetTerm(s.DataDir))
 	case o.Token == "" && envFile != "":
 		return join.Result{}, &command.UsageError{Err: fmt.Errorf("%s has no CLOISTER_JOIN_TOKEN: create one with `cloister token create` on the server", envFile)}
 	case o.Token == "":
@@ -108,6 +112,14 @@ func (dc commands) join(ctx context.Context, s *settings, o join.Options, envFil
 	return m, err
 }
 
+// joinedRoles returns the roles of a host that joins with a role.
+func joinedRoles(role string, cfg *config.Config) daemon.Roles {
+	if role == "server" {
+		return daemon.Roles{Server: true, Node: !cfg.ServerOnly, Proxy: cfg.ProxyAddr != ""}
+	}
+	return daemon.Roles{Node: role == "node", Proxy: role == "proxy"}
+}
+
 // startMember starts the role of a host that has joined. With an env file it restarts a running role.
 func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *startFlags, noStart bool) error {
 	if m.Running && f.envFile != "" {
@@ -116,7 +128,9 @@ func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *
 		}
 		m.Running = false
 	}
-	s.start.Command = m.Role
+	if s.start.Command = m.Role; m.Role == "server" {
+		s.start.Command = "run" // `cloister server` would start no node
+	}
 	switch {
 	case m.Running:
 		return dc.Print(m, func(w io.Writer) {
@@ -132,10 +146,10 @@ func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *
 			return err
 		}
 		return dc.Print(m, func(w io.Writer) {
-			command.Row(w, fmt.Sprintf("joined as %s %s (%s) of cluster %s; `cloister %s` starts it", m.Role, m.ID, m.Name, command.ShortID(m.ClusterID), m.Role))
+			command.Row(w, fmt.Sprintf("joined as %s %s (%s) of cluster %s; `cloister %s` starts it", m.Role, m.ID, m.Name, command.ShortID(m.ClusterID), s.start.Command))
 		})
 	case f.detach:
 		return dc.startBackground(c.Context(), s, background{install: f.envFile != "", noService: f.noService})
 	}
-	return dc.startForeground(c, s, daemon.Roles{Node: m.Role == "node", Proxy: m.Role == "proxy"}, 0)
+	return dc.startForeground(c, s, joinedRoles(m.Role, s.Config), 0)
 }

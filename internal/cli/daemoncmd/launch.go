@@ -40,6 +40,8 @@ func (dc commands) launchCommand() *cobra.Command {
 			"Give each host a unique --id and the same token. The token is a shared secret of at least 16\n" +
 			"characters, and is never sent over the network. Host 1 creates the cluster, unless another host\n" +
 			"already belongs to one. The others wait for it and join.\n\n" +
+			"Hosts 1 to 3 of a new cluster become servers, so that any one host can fail once all three have joined.\n" +
+			"The token then grants all secrets of the cluster. `--servers 1` on host 1 creates a single server.\n\n" +
 			"Each HOST is a peer to contact for discovery. One is enough; it may be this host, and need not be\n" +
 			"running yet. A host that is launched again resumes its previous role. On a systemd host, --detach\n" +
 			"installs a service, so that the host returns after a reboot.",
@@ -50,10 +52,11 @@ func (dc commands) launchCommand() *cobra.Command {
 	fs := c.Flags()
 	fs.Uint32Var(&f.Number, "id", 0, "unique `number` of this host, starting at 1")
 	fs.StringVar(&f.Token, "token", "", "shared `secret` of all launched hosts [CLOISTER_JOIN_TOKEN]")
+	fs.Uint32Var(&f.Servers, "servers", 0, "hosts with an --id up to this `number` become servers: 1, 3 or 5 (default: 3 for a new cluster)")
 	f.register(c)
 	f.registerNoService(c)
 	fs.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
-		f.Hidden = f.Hidden || !slices.Contains([]string{"id", "token", "detach", "no-service", "data-dir", "config", "help"}, f.Name)
+		f.Hidden = f.Hidden || !slices.Contains([]string{"id", "token", "servers", "detach", "no-service", "data-dir", "config", "help"}, f.Name)
 	})
 	c.RunE = func(c *cobra.Command, hosts []string) error {
 		f.Hosts = hosts
@@ -70,6 +73,9 @@ func (dc commands) launch(c *cobra.Command, f launchFlags) error {
 	if os.Geteuid() != 0 {
 		return errors.New("`cloister launch` creates network namespaces and cgroups: run it as root (sudo cloister launch)")
 	}
+	if c.Flags().Changed("servers") && !slices.Contains([]uint32{1, 3, 5}, f.Servers) {
+		return &command.UsageError{Err: fmt.Errorf("--servers %d: must be 1, 3 or 5", f.Servers)}
+	}
 	if f.Token == "" {
 		f.Token = config.JoinToken(dc.Environ)
 	}
@@ -84,6 +90,9 @@ func (dc commands) launch(c *cobra.Command, f launchFlags) error {
 	}
 	if f.detach {
 		args := append([]string{fmt.Sprint("--id=", f.Number), "--token=" + f.Token}, f.Hosts...)
+		if f.Servers > 0 {
+			args = append(args, fmt.Sprint("--servers=", f.Servers))
+		}
 		return dc.startBackground(c.Context(), s, background{install: true, noService: f.noService, args: args})
 	}
 	return dc.launchForeground(c, s, &f.Options, f.events)

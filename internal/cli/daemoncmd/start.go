@@ -2,6 +2,7 @@ package daemoncmd
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // startFlags are the flags of the commands that start a daemon.
@@ -105,7 +107,7 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 		syscall.CloseOnExec(events)
 		notify = sendEvents(os.NewFile(uintptr(events), "start events"))
 	}
-	return daemon.Run(c.Context(), s.Config, daemon.Options{
+	err := daemon.Run(c.Context(), s.Config, daemon.Options{
 		Roles: r, Version: dc.Version, LogTo: dc.Err, Notify: func(e daemon.Event) {
 			if e.Ready != nil {
 				if err := s.saveStart(); err != nil {
@@ -116,6 +118,10 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 		},
 		Reload: func() (*config.Config, error) { return s.at.Load(s.start, dc.Environ) },
 	})
+	if errors.Is(err, store.ErrRemoved) {
+		return &command.UsageError{Err: err} // systemd does not retry this exit code
+	}
+	return err
 }
 
 // sendEvents returns a function that sends start events to the waiting command, which may exit at any time.

@@ -55,6 +55,8 @@ type Identity struct {
 
 	dir    string
 	member types.Member
+	// term is the term in the certificates that Reissue creates. It is zero except for a leader.
+	term types.Term
 
 	mu    sync.RWMutex
 	state identityState
@@ -174,7 +176,7 @@ func (a *MemberCA) Reissue(i *Identity, lifetime time.Duration, servers []string
 	if err != nil {
 		return err
 	}
-	chain, _, err := a.Sign(r.DER, i.member, lifetime)
+	chain, _, err := a.sign(r.DER, i.member, lifetime, i.term)
 	if err != nil {
 		return err
 	}

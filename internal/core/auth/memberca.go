@@ -134,6 +134,10 @@ func (a *MemberCA) Trusting(other *MemberCA) (*MemberCA, error) {
 // Sign issues a certificate to the member for the key of a PKCS #10 request. It returns the chain, including the CA certificate, and the
 // expiry time. It ignores everything in the request except the key. Errors: ErrInvalid.
 func (a *MemberCA) Sign(request []byte, m types.Member, lifetime time.Duration) (chain []byte, expires time.Time, err error) {
+	return a.sign(request, m, lifetime, types.Term{})
+}
+
+func (a *MemberCA) sign(request []byte, m types.Member, lifetime time.Duration, term types.Term) (chain []byte, expires time.Time, err error) {
 	public, err := requestKey(request)
 	if err != nil {
 		return nil, time.Time{}, err
@@ -150,6 +154,9 @@ func (a *MemberCA) Sign(request []byte, m types.Member, lifetime time.Duration) 
 	}
 	if leaf.NotAfter.After(a.cert.NotAfter) {
 		leaf.NotAfter = a.cert.NotAfter
+	}
+	if term != (types.Term{}) {
+		leaf.Subject.OrganizationalUnit = []string{termUnit + term.String()}
 	}
 	leaf.KeyUsage = x509.KeyUsageDigitalSignature
 	leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}

@@ -52,6 +52,14 @@ type Config struct {
 	Write   func(ctx context.Context, w io.Writer, passphrase string, images bool) error
 	Cluster *cluster.Cluster
 	Metrics prometheus.Registerer
+	// Shared stores the last backup for all of several servers. It is nil on a single server, which uses a file.
+	Shared documents
+}
+
+// documents is store.Documents.
+type documents interface {
+	Get(ctx context.Context, name string) ([]byte, error)
+	Put(ctx context.Context, name string, content []byte) error
 }
 
 // Service writes a server's backups and tracks the last one. It implements server.Backups, and is safe for concurrent use.
@@ -66,10 +74,15 @@ type Service struct {
 }
 
 // NewService returns a Service. It deletes the temporary files of an interrupted backup.
-func NewService(cfg Config) *Service {
+func NewService(ctx context.Context, cfg Config) *Service {
 	s := &Service{cfg: cfg, writing: make(chan struct{}, 1)}
 	if text, err := os.ReadFile(filepath.Join(cfg.DataDir, lastFile)); err == nil {
 		_ = json.Unmarshal(text, &s.status) // only for display
+	}
+	if cfg.Shared != nil {
+		if text, err := cfg.Shared.Get(ctx, filepath.Base(lastFile)); err == nil {
+			_ = json.Unmarshal(text, &s.status) // likewise
+		}
 	}
 	left, _ := os.ReadDir(filepath.Join(cfg.DataDir, serverDir))
 	for _, f := range left {
@@ -112,6 +125,9 @@ func (s *Service) Record(ctx context.Context, location string) {
 	text, err := json.Marshal(last)
 	if err == nil {
 		err = durable.Write(filepath.Join(s.cfg.DataDir, lastFile), text, 0o600)
+	}
+	if err == nil && s.cfg.Shared != nil {
+		err = s.cfg.Shared.Put(ctx, filepath.Base(lastFile), text)
 	}
 	if err != nil { // the backup itself is complete
 		s.cfg.Cluster.Log.LogAttrs(ctx, slog.LevelWarn, "time of the last backup not stored", cluster.ErrAttr(err))

@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -25,7 +26,7 @@ const (
 const maxReplicas = 9
 
 func (c *Config) validateCluster() error {
-	errs := []error{validatePort("cluster-addr", c.ClusterAddr)}
+	errs := []error{validatePort("cluster-addr", c.ClusterAddr), validatePort("store-addr", c.StoreAddr)}
 	if c.NodeAddr != "" {
 		errs = append(errs, validatePort("node-addr", c.NodeAddr))
 	}
@@ -138,4 +139,21 @@ func (c *Config) validateBucket() error {
 		errs = append(errs, errors.New("only one of s3-access-key and s3-secret-key is set: set both, or neither to use the host's AWS IAM role or a public bucket"))
 	}
 	return errors.Join(errs...)
+}
+
+// SharedSettings returns the settings that must be the same on all servers of a cluster, by name. With other values, a new leader would
+// reassign addresses, change the hostnames of sandboxes, lose the checkpoints in the bucket, or lock users out.
+func (c *Config) SharedSettings() map[string]string {
+	return map[string]string{
+		"overlay-range": c.Overlay().String(), "domain": c.Domain, "s3-bucket": c.S3Bucket, "s3-prefix": c.S3Prefix, "oidc-issuer": c.OIDCIssuer,
+		"auth-callback-url": digest(c.AuthCallbackURL),
+	}
+}
+
+// digest abbreviates a setting that may contain a secret.
+func digest(value string) string {
+	if value == "" {
+		return ""
+	}
+	return fmt.Sprintf("sha256:%.6x", sha256.Sum256([]byte(value)))
 }

@@ -45,6 +45,7 @@ type Config struct {
 	ClusterAdvertise  string        `name:"cluster-advertise" help:"HOST:PORT at which other hosts reach cluster-addr; default: this host's address on the default route"`
 	Proxies           []string      `name:"proxies" help:"URLs (https://HOST:PORT) of proxies that cannot connect to this server; the server connects to their link-addr instead; the port defaults to 3005 (roles with a server only)"`
 	LinkAddr          string        `name:"link-addr" help:"listen address (mutual TLS) of a proxy that cannot connect to the server; list it in the server's proxies setting; if empty, the proxy connects to the server (cloister proxy only)"`
+	StoreAddr         string        `name:"store-addr" help:"listen address (mutual TLS) on which servers replicate the store; it is open only in a cluster with several servers"`
 	NodeAddr          string        `name:"node-addr" help:"listen address (mutual TLS) of a joined node for proxies and other nodes; if empty, the server relays the node's traffic"`
 	NodeAddress       string        `name:"node-address" help:"HOST or HOST:PORT at which other hosts reach node-addr; default: this host's address on the route to the server"`
 	NodeLabels        []string      `name:"node-labels" help:"labels of this node, as KEY=VALUE"`
@@ -181,7 +182,7 @@ const minStorageSize = 512 << 20
 func Default() *Config {
 	return &Config{ //nolint:gosec // a path, not a secret
 		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast",
-		ClusterAddr: ":3003", NodeAddr: ":3004", CertificateLife: 24 * time.Hour, CertificateGrace: 7 * 24 * time.Hour, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
+		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: 24 * time.Hour, CertificateGrace: 7 * 24 * time.Hour, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
 		StoragePlugins: "/usr/lib/cloister/storage",
 		KernelDir:      "/",
 		StorageSecrets: "/etc/cloister/storage",

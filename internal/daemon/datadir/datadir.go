@@ -41,6 +41,9 @@ func IsServer(dataDir string) bool {
 	return err == nil && info.IsDir()
 }
 
+// StoreDir returns the directory of the server's store.
+func StoreDir(dataDir string) string { return filepath.Join(dataDir, "server", "store") }
+
 // JournalPath returns the path of the node's journal.
 func JournalPath(dataDir string) string { return filepath.Join(dataDir, "node", "journal.db") }
 

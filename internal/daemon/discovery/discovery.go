@@ -16,11 +16,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Options configure a launch. Without Number and Token, the host resumes its previous launch.
 type Options struct {
 	Number uint32
+	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 3 for a new cluster.
+	Servers uint32
 	// Token is the secret that all hosts of the cluster share.
 	Token string
 	// Hosts are the HOST or HOST:PORT addresses to dial. They may include this host and hosts that are not running yet.
@@ -47,6 +50,7 @@ func Run(ctx context.Context, cfg *config.Config, o Options) error {
 	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {
 		return err
 	}
+	record.Servers = cmp.Or(o.Servers, record.Servers)
 	if err := record.Write(Path(cfg.DataDir)); err != nil {
 		return err
 	}
@@ -55,7 +59,7 @@ func Run(ctx context.Context, cfg *config.Config, o Options) error {
 		return err
 	}
 	w := &waiting{cfg: cfg, o: &o, held: held, log: log}
-	if datadir.IsServer(cfg.DataDir) {
+	if datadir.IsServer(cfg.DataDir) && (o.Token == "" || !wasRemoved(cfg.DataDir)) {
 		return nil
 	}
 	if id != nil && id.Joined() {
@@ -69,6 +73,12 @@ func Run(ctx context.Context, cfg *config.Config, o Options) error {
 		err = errors.Join(err, recordRejection(cfg.DataDir, err.Error()))
 	}
 	return err
+}
+
+// wasRemoved reports whether the other servers have removed this host's server.
+func wasRemoved(dataDir string) bool {
+	file, err := store.ReadPeerFile(datadir.StoreDir(dataDir))
+	return err == nil && file.Removed
 }
 
 // recordRejection records why the host stopped waiting, for later status queries.
@@ -112,6 +122,9 @@ func Check(cfg *config.Config, o Options) error {
 	was, err := Read(Path(cfg.DataDir))
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return errdefs.Conflictf("the daemon on %s was not launched: stop it with `cloister down`, then run `cloister launch` again; its sandboxes continue to run", cfg.DataDir)
+	}
+	if o.Servers != 0 && o.Servers != max(was.Servers, 1) {
+		return errdefs.Conflictf("this host runs with --servers %d: stop it with `cloister down`, then launch again; its sandboxes continue to run", max(was.Servers, 1))
 	}
 	next, err := launchRecord(cfg, &o)
 	if err == nil && subtle.ConstantTimeCompare(next.Key, was.Key) != 1 {

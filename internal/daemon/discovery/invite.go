@@ -17,10 +17,17 @@ import (
 // inviteTimeout limits an invitation request.
 const inviteTimeout = 15 * time.Second
 
+// Invite is a server's response to a host that knows the launch token.
+type Invite struct {
+	// Token is a join token. It is for a server if the number in the request is at most Servers.
+	Token   string
+	Servers uint32
+}
+
 // RequestInvite requests a join token from the server at HOST:PORT. It does not verify the server's certificate. Instead, both sides prove that
 // they know the launch token, bound to this TLS connection. It returns ErrDenied if either proof fails, and returns RPC and connection
-// errors unchanged.
-func RequestInvite(ctx context.Context, server string, key auth.LaunchKey) (token string, err error) {
+// errors unchanged. number is the host's launch ID if it may become a server, and otherwise 0.
+func RequestInvite(ctx context.Context, server string, key auth.LaunchKey, number uint32) (Invite, error) {
 	ctx, cancel := context.WithTimeout(ctx, inviteTimeout)
 	defer cancel()
 	raw, err := (&tls.Dialer{Config: &tls.Config{
@@ -28,17 +35,17 @@ func RequestInvite(ctx context.Context, server string, key auth.LaunchKey) (toke
 		InsecureSkipVerify: true, //nolint:gosec // the proofs are bound to the connection, so a man in the middle cannot relay them
 	}}).DialContext(ctx, "tcp", server)
 	if err != nil {
-		return "", err
+		return Invite{}, err
 	}
 	defer func() { _ = raw.Close() }() // the response has been read
 	conn, ok := raw.(*tls.Conn)
 	if !ok {
-		return "", errdefs.Unavailablef("%s does not support TLS", server)
+		return Invite{}, errdefs.Unavailablef("%s does not support TLS", server)
 	}
 	state := conn.ConnectionState()
 	proof, err := key.Prove(&state, true)
 	if err != nil {
-		return "", err
+		return Invite{}, err
 	}
 	once := make(chan net.Conn, 1) // another connection would need another proof
 	once <- conn
@@ -51,11 +58,11 @@ func RequestInvite(ctx context.Context, server string, key auth.LaunchKey) (toke
 		}
 	}}
 	defer transport.CloseIdleConnections()
-	resp, err := clusterv1connect.NewJoinServiceClient(&http.Client{Transport: transport}, "https://"+server).Invite(ctx, &clusterv1.InviteRequest{Proof: proof})
+	resp, err := clusterv1connect.NewJoinServiceClient(&http.Client{Transport: transport}, "https://"+server).Invite(ctx, &clusterv1.InviteRequest{Proof: proof, Number: number})
 	if err != nil {
-		return "", err
+		return Invite{}, err
 	}
-	return resp.GetToken(), key.Check(&state, false, resp.GetProof())
+	return Invite{resp.GetToken(), resp.GetServers()}, key.Check(&state, false, resp.GetProof())
 }
 
 // Inviter is the server's side of RequestInvite.

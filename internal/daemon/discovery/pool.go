@@ -340,6 +340,14 @@ func (c *Pool) SetRing(ring Ring) error {
 	return c.peers.Rekey(spoken)
 }
 
+// setServers saves the highest launch ID that becomes a server.
+func (c *Pool) setServers(n uint32) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.record.Servers = n
+	return c.record.Write(c.path)
+}
+
 // RingSum returns the hash of the current key ring, or nil if the host was not launched.
 func (c *Pool) RingSum() []byte {
 	if c == nil {

@@ -21,7 +21,8 @@ func Readmit(ctx context.Context, cfg *config.Config, o Options) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return true, joinByToken(ctx, m.Servers, &r, o.Version, func(ask join.Options) error {
+	return true, joinByToken(ctx, m.Servers, &r, 0, func(ask join.Options) error {
+		ask.Version = o.Version
 		_, err := join.Join(ctx, cfg, ask)
 		return err
 	})
@@ -37,7 +38,7 @@ func (w *waiting) readmitStopped(ctx context.Context, id *auth.Identity, r *Reco
 		return nil
 	}
 	w.log.InfoContext(ctx, "this host was removed from its cluster; requesting to rejoin")
-	if err := w.join(ctx, kept.Servers(id), r); !errors.Is(err, errdefs.ErrUnavailable) {
+	if err := w.join(ctx, kept.Servers(id), r, 0); !errors.Is(err, errdefs.ErrUnavailable) {
 		return err
 	}
 	return nil

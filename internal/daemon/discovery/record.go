@@ -28,6 +28,9 @@ const MaxNumber = 65535
 // Founder is the launch ID of the host that creates the cluster.
 const Founder = 1
 
+// defaultServers is the number of servers in a new cluster.
+const defaultServers = 3
+
 // recordVersion is the format version of the launch record.
 const recordVersion = 1
 
@@ -37,6 +40,8 @@ type Record struct {
 	// Machine is a random ID that is unique to this host.
 	Machine string `json:"machine"`
 	Number  uint32 `json:"number"`
+	// Servers is the highest launch ID that becomes a server. It is 0 in a cluster that was founded with a single server.
+	Servers uint32 `json:"servers,omitempty"`
 	// LaunchedAt is the time of the launch.
 	LaunchedAt time.Time `json:"launched_at,omitzero"`
 	// Refused is the reason why the host gave up joining. Such a host may be launched again with other options.

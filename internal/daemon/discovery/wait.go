@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
@@ -82,10 +84,10 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 		case err != nil:
 			return err
 		case v.Create:
-			return auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir)) // left by an unfinished join
+			return errors.Join(c.setServers(cmp.Or(record.Servers, defaultServers)), auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir))) // left by an unfinished join
 		case len(v.Servers) > 0:
-			if err = w.join(ctx, v.Servers, &record); err == nil {
-				return nil
+			if err = w.join(ctx, v.Servers, &record, w.seat(&record)); err == nil {
+				return c.setServers(record.Servers)
 			}
 			if !errors.Is(err, errdefs.ErrUnavailable) {
 				return err
@@ -121,18 +123,42 @@ func (l latecomers) refusal(targets []gossip.Target) error {
 	return nil
 }
 
-// join requests an invitation from the servers and joins with it.
-func (w *waiting) join(ctx context.Context, servers []string, r *Record) error {
-	return joinByToken(ctx, servers, r, w.o.Version, func(o join.Options) error { return join.WithLock(ctx, w.cfg, w.held, o) })
+// seat returns the host's launch ID if its own options allow it to become a server, and otherwise 0.
+func (w *waiting) seat(r *Record) uint32 {
+	if w.o.Servers != 0 && r.Number > w.o.Servers {
+		return 0
+	}
+	return r.Number
 }
 
-// joinByToken tries each server in turn until the host has joined or is rejected.
-func joinByToken(ctx context.Context, servers []string, r *Record, version string, try func(join.Options) error) error {
+// quietJoin is how long a server may wait for its turn to join before the host reports that it is waiting.
+const quietJoin = 30 * time.Second
+
+// join requests an invitation from the servers and joins with it. seat is the number for RequestInvite.
+func (w *waiting) join(ctx context.Context, servers []string, r *Record, seat uint32) error {
+	began := time.Now()
+	notify := func(message string) {
+		if time.Since(began) > quietJoin {
+			w.setStatus("found a cluster; " + message)
+		}
+	}
+	return joinByToken(ctx, servers, r, seat, func(o join.Options) error {
+		o.Version, o.Notify = w.o.Version, notify
+		return join.WithLock(ctx, w.cfg, w.held, o)
+	})
+}
+
+// joinByToken tries each server in turn until the host has joined or is rejected. It sets r.Servers to the cluster's choice.
+func joinByToken(ctx context.Context, servers []string, r *Record, seat uint32, try func(join.Options) error) error {
 	var errs []error
 	for _, at := range servers {
-		token, err := RequestInvite(ctx, at, r.Key)
+		invite, err := RequestInvite(ctx, at, r.Key, seat)
 		if err == nil {
-			err = try(join.Options{Server: at, Token: token, Number: r.Number, Version: version})
+			o := join.Options{Server: at, Token: invite.Token, Number: r.Number}
+			if r.Servers = invite.Servers; seat > 0 && seat <= invite.Servers {
+				o.Role = string(types.RoleServer)
+			}
+			err = try(o)
 		} else {
 			err = join.InviteError(at, err)
 		}

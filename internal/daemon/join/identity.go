@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // IdentityDir is the subdirectory of the data directory that stores a member's identity.
@@ -36,6 +37,9 @@ type Choices struct {
 
 // ChoicesPath returns the file that stores a member's Choices.
 func ChoicesPath(dataDir string) string { return filepath.Join(dataDir, IdentityDir, "choices.json") }
+
+// TermPath returns the file in which a member stores the highest term that it has seen.
+func TermPath(dataDir string) string { return filepath.Join(dataDir, IdentityDir, "term.json") }
 
 // ReadChoices returns a data directory's Choices, or the zero value if it has none.
 func ReadChoices(dataDir string) (Choices, error) {
@@ -69,6 +73,9 @@ func (c *Choices) write(dataDir string) error {
 
 // OpenIdentity returns the identity of a host that has joined or started to join. Errors: ErrNotFound.
 func OpenIdentity(dataDir string) (*auth.Identity, error) {
+	if store.IsReplicated(datadir.StoreDir(dataDir)) { // a node's identity may remain from before it became a server
+		return nil, errdefs.NotFoundf("%s belongs to a server", dataDir)
+	}
 	return auth.OpenIdentity(filepath.Join(dataDir, IdentityDir))
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -25,7 +26,7 @@ import (
 type Options struct {
 	// Server is the HOST or HOST:PORT of the server's cluster port. The default port is 3003.
 	Server, Token string
-	// Role is node or proxy. The default is node.
+	// Role is node, proxy or server. The default is node.
 	Role string
 	// Name and Address override node-name and node-address. Labels, each KEY=VALUE, are added to node-labels.
 	Name, Address string
@@ -62,13 +63,16 @@ const joinTimeout = 30 * time.Second
 // the same identity.
 //
 // Errors: ErrConflict if the data directory belongs to a server, another cluster or another role; ErrDenied if the token is invalid or the
-// server does not match it; ErrUnavailable if the server is unreachable; ErrUnsupported for the server role.
+// server does not match it; ErrUnavailable if the server is unreachable.
 func Join(ctx context.Context, cfg *config.Config, o Options) (Result, error) {
 	j, err := newJoin(cfg, o)
 	if err != nil {
 		return Result{}, err
 	}
 	held, err := datadir.Acquire(ctx, cfg.DataDir, o.Version)
+	if err != nil && j.role == types.RoleServer {
+		return j.runningServer(ctx, err)
+	}
 	if err != nil {
 		return j.running(ctx, err)
 	}
@@ -87,6 +91,9 @@ func WithLock(ctx context.Context, cfg *config.Config, held *datadir.Lock, o Opt
 
 // run joins a host whose data directory is locked.
 func (j *join) run(ctx context.Context, cfg *config.Config, held *datadir.Lock, o Options) (Result, error) {
+	if j.role == types.RoleServer {
+		return j.runServer(ctx, cfg, held, o)
+	}
 	if datadir.IsServer(cfg.DataDir) {
 		return Result{}, serverDirError(cfg.DataDir)
 	}
@@ -141,11 +148,8 @@ func newJoin(cfg *config.Config, o Options) (*join, error) {
 	if o.Role != "" {
 		j.role = types.Role(o.Role)
 	}
-	switch {
-	case !j.role.Valid():
-		return nil, errdefs.Invalidf("role %.40q: expected node or proxy", o.Role)
-	case j.role == types.RoleServer:
-		return nil, errdefs.Unsupportedf("a cluster has one server: use --role node or --role proxy")
+	if !j.role.Valid() {
+		return nil, errdefs.Invalidf("role %.40q: expected node, proxy or server", o.Role)
 	}
 	if j.server, err = clusterAddress(o.Server); err != nil {
 		return nil, err
@@ -233,6 +237,14 @@ func SetServer(dataDir, server string) (Result, error) {
 	done := (&join{identity: id, choices: kept}).joined(true)
 	_, done.Running = datadir.HolderOf(dataDir)
 	return done, kept.write(dataDir)
+}
+
+// ForgetTerm makes a member accept any server of its cluster again, even one with the state from before a restore.
+func ForgetTerm(dataDir string) error {
+	if err := os.Remove(TermPath(dataDir)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // SetAddress replaces the address that a node was given when it joined. An empty one is detected automatically.

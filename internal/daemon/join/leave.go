@@ -20,6 +20,7 @@ import (
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // leaveTimeout limits the leave request, including the time to open a link.
@@ -38,6 +39,9 @@ const leavePath = "/member/leave"
 // if the host has sandboxes or the server is unreachable. Errors: ErrConflict if the host has not joined or has sandboxes; ErrUnavailable
 // if the server is unreachable.
 func Leave(ctx context.Context, cfg *config.Config, force bool) (Result, error) {
+	if store.IsReplicated(datadir.StoreDir(cfg.DataDir)) {
+		return leaveAsServer(ctx, cfg, force)
+	}
 	id, err := OpenIdentity(cfg.DataDir)
 	if errors.Is(err, errdefs.ErrNotFound) {
 		if datadir.IsServer(cfg.DataDir) {

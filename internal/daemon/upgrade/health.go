@@ -75,6 +75,9 @@ func checkVersion(ctx context.Context, dataDir, version string) error {
 	api := localAPI(dataDir)
 	defer api.Close()
 	st, err := api.GetStatus(ctx)
+	if own, err := localAgent(dataDir).status(ctx); err == nil { // on a standby, the API reports the leader's version
+		st.Version = own.Host.Version
+	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("the daemon does not respond: %w", err)

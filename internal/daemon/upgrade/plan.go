@@ -19,18 +19,35 @@ type Host struct {
 	Architecture string     `json:"architecture,omitempty"`
 	// Digest is the SHA-256 of the running binary.
 	Digest string `json:"digest,omitempty"`
+	// Leader is set for the leader or a single server. Address is the cluster port of a server, and Node the node of one of several servers.
+	Leader  bool   `json:"leader,omitempty"`
+	Address string `json:"address,omitempty"`
+	Node    string `json:"node,omitempty"`
 	// Obstacle says why an Agent cannot upgrade the host, and what to do instead.
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
 func (h Host) String() string { return string(h.Role) + " " + h.Name }
 
-// Order returns the hosts in the order of an upgrade: the server, the proxies, then the nodes, each by name. A server works with older
-// members, so the cluster works after every step.
+// node returns the ID of the node that is cordoned while the host restarts, or "".
+func (h Host) node() string {
+	if h.Role == types.RoleNode {
+		return h.ID
+	}
+	return h.Node
+}
+
+// Order returns the hosts in the order of an upgrade: the standbys, the leader, the proxies, then the nodes, each by name. A server works
+// with older members, so the cluster works after every step. The leader steps down when it stops, so the leadership moves only once.
 func Order(hosts []Host) []Host {
-	stages := []types.Role{types.RoleServer, types.RoleProxy, types.RoleNode}
+	stage := func(h Host) int {
+		if h.Leader {
+			return 1
+		}
+		return map[types.Role]int{types.RoleServer: 0, types.RoleProxy: 2, types.RoleNode: 3}[h.Role]
+	}
 	return slices.SortedStableFunc(slices.Values(hosts), func(a, b Host) int {
-		return cmp.Or(cmp.Compare(slices.Index(stages, a.Role), slices.Index(stages, b.Role)), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(stage(a), stage(b)), cmp.Compare(a.Name, b.Name))
 	})
 }
 
@@ -53,7 +70,7 @@ type Step struct {
 	Action Action `json:"action"`
 }
 
-// Plan returns a step for each host, in Order. No member is upgraded while the server is skipped.
+// Plan returns a step for each host, in Order. No member is upgraded while a server is skipped.
 func Plan(hosts []Host, to Binary) []Step {
 	steps := make([]Step, 0, len(hosts))
 	waiting := ""
@@ -62,7 +79,7 @@ func Plan(hosts []Host, to Binary) []Step {
 		switch {
 		case s.Action == ActionSkip && s.Role == types.RoleServer:
 			waiting = "upgrade the server, " + s.Name + ", first"
-		case s.Action == ActionUpgrade && waiting != "":
+		case s.Action == ActionUpgrade && waiting != "" && s.Role != types.RoleServer:
 			s.Action, s.Obstacle = ActionSkip, waiting
 		}
 		steps = append(steps, s)

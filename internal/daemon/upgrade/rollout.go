@@ -13,7 +13,9 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 const (
@@ -24,7 +26,7 @@ const (
 	uncordonTimeout   = 10 * time.Second
 )
 
-// Rollout upgrades a cluster through the Unix socket of its server.
+// Rollout upgrades a cluster through the Unix socket of one of its servers.
 type Rollout struct {
 	DataDir string
 	To      Binary
@@ -88,7 +90,7 @@ func (r *Rollout) Run(ctx context.Context, steps []Step) error {
 			continue
 		}
 		err := r.upgrade(ctx, s.Host)
-		if s.Role == types.RoleNode {
+		if s.node() != "" {
 			err = errors.Join(err, r.uncordon(ctx))
 		}
 		if err != nil {
@@ -109,14 +111,17 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 	if err := r.send(ctx, h, req); err != nil {
 		return err
 	}
+	if err := r.awaitQuorum(ctx, h); err != nil {
+		return err
+	}
 	p := pending{Host: h, ID: req.ID, Deadline: time.Now().Add(r.Timeout + rollbackAllowance)}
 	if err := writeState(r.DataDir, pendingFile, p); err != nil {
 		return err
 	}
-	if h.Role == types.RoleNode {
+	if h.node() != "" {
 		api := localAPI(r.DataDir)
 		defer api.Close()
-		if err := Cordon(ctx, api, h.ID); err != nil {
+		if err := Cordon(ctx, api, h.node()); err != nil {
 			return err
 		}
 	}
@@ -126,6 +131,22 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 		return err
 	}
 	return r.await(ctx, p)
+}
+
+// isLocal reports whether a host is the server that the rollout runs on.
+func (r *Rollout) isLocal(h Host) bool {
+	file, err := store.ReadPeerFile(datadir.StoreDir(r.DataDir))
+	return h.Role == types.RoleServer && (err != nil || file.ID == h.ID) // a single server has no such file
+}
+
+// awaitQuorum waits until the other servers can do without a host. The server that was upgraded before it may still be catching up.
+func (r *Rollout) awaitQuorum(ctx context.Context, h Host) error {
+	if h.Role != types.RoleServer {
+		return nil
+	}
+	api := localAPI(r.DataDir)
+	defer api.Close()
+	return AwaitQuorum(ctx, api, h.ID, r.Timeout)
 }
 
 func (r *Rollout) send(ctx context.Context, h Host, req request) error {
@@ -161,7 +182,7 @@ func (r *Rollout) await(ctx context.Context, p pending) error {
 
 // result returns a host's last result, or an error if a job is in progress or the host is unreachable.
 func (r *Rollout) result(ctx context.Context, h Host) (Result, error) {
-	if h.Role == types.RoleServer { // works although the rollback has failed
+	if r.isLocal(h) { // works although the rollback has failed
 		return Await(ctx, r.DataDir)
 	}
 	st, err := r.agent(h).status(ctx)

@@ -20,13 +20,13 @@ func NewRegistry() *prometheus.Registry {
 }
 
 // MetricsHandler serves a registry in Prometheus's text format.
-func MetricsHandler(r *prometheus.Registry) http.Handler {
+func MetricsHandler(r prometheus.Gatherer) http.Handler {
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: 4})
 }
 
 // DebugHandler serves profiles at /debug/pprof/ and the registry at /metrics. It has no authentication, so it serves only this host. On any
 // listener, a request gets 403 unless it arrives over loopback and has a loopback Host header, which prevents DNS rebinding.
-func DebugHandler(r *prometheus.Registry) http.Handler {
+func DebugHandler(r prometheus.Gatherer) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)

@@ -69,7 +69,7 @@ func (a *reporter) run(ctx context.Context) error {
 	var reg *registration
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for tries := 0; ; {
+	for tries, rejected := 0, false; ; {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -88,15 +88,18 @@ func (a *reporter) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
-			tries = 0
+			tries, rejected = 0, false
 			a.afterReports(ctx, reg)
 		case needsRegistration(err) && reg != nil:
 			a.log.InfoContext(ctx, "registering again", slog.Any("err", err))
-			reg, wait = nil, min(maxServerBackoff, retry.After(tries))
-			tries++
+			if reg, wait = nil, 0; rejected { // the first rejection only means that the server is a new one
+				wait = min(maxServerBackoff, retry.After(tries))
+				tries++
+			}
+			rejected = true
 		default:
 			wait = min(maxServerBackoff, retry.After(tries))
-			tries++
+			tries, rejected = tries+1, false
 			a.log.WarnContext(ctx, "report to the server failed, retrying", slog.Duration("in", wait), slog.Any("err", err))
 		}
 		timer.Reset(wait)

@@ -26,7 +26,7 @@ func (l *Link) Await(ctx context.Context, ln net.Listener) error {
 	l.mu.Lock()
 	l.last = errdefs.Unavailablef("no server has connected yet")
 	l.mu.Unlock()
-	return serveConns(ctx, ln, l.cfg.Logger, l.take)
+	return ServeConns(ctx, ln, l.cfg.Logger, l.take)
 }
 
 // take accepts one of a link's connections.

@@ -194,7 +194,7 @@ func (h *Hub) Serve(ctx context.Context, ln net.Listener) error {
 	serving.Go(func() { joins.serve(ctx) })
 	defer serving.Wait()
 	defer cancel()
-	return serveConns(ctx, ln, h.cfg.Logger, func(ctx context.Context, raw net.Conn) error { return h.take(ctx, raw, joins) })
+	return ServeConns(ctx, ln, h.cfg.Logger, func(ctx context.Context, raw net.Conn) error { return h.take(ctx, raw, joins) })
 }
 
 // tlsFor selects the TLS configuration by the client's ALPN protocols.

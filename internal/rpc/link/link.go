@@ -34,8 +34,9 @@ type Config struct {
 	TLS func(expect types.Member) *tls.Config
 	// Handlers serve the streams that servers open or relay.
 	Handlers Handlers
-	// AwaitTLS verifies the certificate of a dialing server, and Identify identifies it. Only Await uses them.
+	// AwaitTLS verifies the certificate of a dialing server. Only Await uses it.
 	AwaitTLS *tls.Config
+	// Identify identifies the server, and may reject it. It may be nil unless Await is used.
 	Identify Identify
 	// OnUp and OnDown are called in order as the link changes state. They must not block, and either may be nil.
 	OnUp   func(server string)
@@ -54,11 +55,13 @@ type Link struct {
 	last error
 	// inbound is the link that a server has dialed; nil if there is none or this end dials.
 	inbound *inboundLink
+	// abandon cancels Run's current round of attempts, and the backoff after it.
+	abandon context.CancelFunc
 }
 
 // New returns a link. Run or Await maintains it.
 func New(cfg Config) *Link {
-	l := &Link{cfg: cfg, accept: newAcceptor(cfg.Handlers), pair: &pair{over: true}, last: errdefs.Unavailablef("no server was reached yet")}
+	l := &Link{cfg: cfg, accept: newAcceptor(cfg.Handlers), pair: &pair{over: true}, last: errdefs.Unavailablef("no server was reached yet"), abandon: func() {}}
 	l.client = &http.Client{Transport: newTransport(true, func(ctx context.Context) (net.Conn, error) {
 		return l.Open(ctx, Head{Kind: RPC})
 	})}
@@ -122,21 +125,56 @@ func (l *Link) setPresent(p *pair) {
 func (l *Link) Run(ctx context.Context) error {
 	defer l.client.CloseIdleConnections()
 	for wait := firstRetry; ctx.Err() == nil; {
-		began := time.Now()
-		for _, server := range shuffled(l.cfg.Servers()) {
-			if l.connect(ctx, server) {
-				break // the list may have changed
-			}
-		}
-		if time.Since(began) > stable {
-			wait = firstRetry
-		}
-		if !retry.Wait(ctx, jitter(wait)) {
-			break
-		}
-		wait = min(2*wait, lastRetry)
+		wait = l.round(ctx, wait)
 	}
 	return nil
+}
+
+// round tries each server until one responds, serves that link, and then backs off. It returns the next backoff.
+func (l *Link) round(ctx context.Context, wait time.Duration) time.Duration {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	l.mu.Lock()
+	l.abandon = cancel
+	l.mu.Unlock()
+	began := time.Now()
+	for _, server := range shuffled(l.cfg.Servers()) {
+		if l.connect(ctx, server) {
+			break // the list may have changed
+		}
+	}
+	if time.Since(began) > stable {
+		wait = firstRetry
+	}
+	if !retry.Wait(ctx, jitter(wait)) {
+		return firstRetry
+	}
+	return min(2*wait, lastRetry)
+}
+
+// Recheck closes the link if Identify now rejects its server.
+func (l *Link) Recheck() {
+	p := l.present()
+	if s, _ := p.get(RPC); s != nil && l.identify(s.conn) != nil {
+		p.end()
+	}
+}
+
+// Redial makes Run start over with the first server immediately, unless the link is up. Call it when that server has changed.
+func (l *Link) Redial() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.pair.live() {
+		l.abandon()
+	}
+}
+
+func (l *Link) identify(c *tls.Conn) error {
+	if l.cfg.Identify == nil {
+		return nil
+	}
+	_, err := l.cfg.Identify(c.ConnectionState())
+	return err
 }
 
 // shuffled returns the first server, which the operator configured, followed by the others in random order.
@@ -180,6 +218,7 @@ func (l *Link) carry(ctx context.Context, server string, p *pair, bulk func(cont
 	defer p.end()
 	control := p.control
 	l.setPresent(p)
+	l.Recheck() // a call during the handshake did not find this link
 	l.cfg.Logger.InfoContext(ctx, "link up", slog.String("server", server))
 	if l.cfg.OnUp != nil {
 		l.cfg.OnUp(server)
@@ -205,7 +244,7 @@ func (l *Link) down(ctx context.Context, server string, why error, was bool) {
 	if was && l.cfg.OnDown != nil {
 		l.cfg.OnDown(server, why)
 	}
-	if was || !logged { // retries run every few seconds, so log each error only once
+	if was || !logged && ctx.Err() == nil { // retries run every few seconds, so log each error only once
 		l.cfg.Logger.WarnContext(ctx, "no link", slog.String("server", server), slog.Any("err", why))
 	}
 }
@@ -240,6 +279,10 @@ func serveBulk(ctx context.Context, p *pair, bulk *session, take func(context.Co
 func (l *Link) dial(ctx context.Context, server, proto string, id linkID) (*session, error) {
 	c, err := dialTLS(ctx, server, l.cfg.TLS(types.Member{Role: types.RoleServer}), proto, dialTimeout)
 	if err != nil {
+		return nil, err
+	}
+	if err := l.identify(c); err != nil {
+		_ = c.Close()
 		return nil, err
 	}
 	return greet(ctx, c, proto, id)

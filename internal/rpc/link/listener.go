@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,13 +40,13 @@ type Listener struct {
 	accept *acceptor
 
 	mu   sync.Mutex
-	open map[net.Conn]types.Member
+	open map[*tls.Conn]types.Member
 }
 
 // NewListener returns a listener that Serve runs.
 func NewListener(cfg ListenerConfig) *Listener {
 	cfg.Handlers.RPC = nil
-	return &Listener{cfg: cfg, accept: newAcceptor(cfg.Handlers), open: make(map[net.Conn]types.Member)}
+	return &Listener{cfg: cfg, accept: newAcceptor(cfg.Handlers), open: make(map[*tls.Conn]types.Member)}
 }
 
 // Drop closes the connections of the members for which gone returns true.
@@ -53,13 +55,25 @@ func (l *Listener) Drop(gone func(types.Member) bool) {
 	defer l.mu.Unlock()
 	for c, m := range l.open {
 		if gone(m) {
-			_ = c.Close()
+			_ = c.NetConn().Close()
+		}
+	}
+}
+
+// Recheck closes the connections that Identify now rejects.
+func (l *Listener) Recheck() {
+	l.mu.Lock()
+	open := slices.Collect(maps.Keys(l.open))
+	l.mu.Unlock()
+	for _, c := range open {
+		if _, err := l.cfg.Identify(c.ConnectionState()); err != nil {
+			_ = c.NetConn().Close()
 		}
 	}
 }
 
 // enter records a connection's member until leave is called.
-func (l *Listener) enter(c net.Conn, m types.Member) (leave func()) {
+func (l *Listener) enter(c *tls.Conn, m types.Member) (leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.open[c] = m
@@ -72,22 +86,23 @@ func (l *Listener) enter(c net.Conn, m types.Member) (leave func()) {
 
 // Serve accepts connections on ln until ctx is canceled. It then closes them and waits for their goroutines.
 func (l *Listener) Serve(ctx context.Context, ln net.Listener) error {
-	return serveConns(ctx, ln, l.cfg.Logger, l.take)
+	return ServeConns(ctx, ln, l.cfg.Logger, l.take)
 }
 
 func (l *Listener) take(ctx context.Context, raw net.Conn) error {
-	c := tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hi *tls.ClientHelloInfo) (*tls.Config, error) {
-		return settings(hi, l.cfg.TLS, tls.RequireAndVerifyClientCert, protoDirect)
-	}})
-	if err := handshake(ctx, c); err != nil {
+	c, err := Accept(ctx, raw, l.cfg.TLS, protoDirect)
+	if err != nil {
 		return err
 	}
 	from, err := l.cfg.Identify(c.ConnectionState())
+	if err == nil {
+		defer l.enter(c, from)()
+		_, err = l.cfg.Identify(c.ConnectionState()) // a Recheck before enter did not find this connection
+	}
 	if err != nil {
 		reject(c, err)
 		return err
 	}
-	defer l.enter(raw, from)()
 	h, err := takeHead(c)
 	if err != nil {
 		return err
@@ -96,7 +111,6 @@ func (l *Listener) take(ctx context.Context, raw net.Conn) error {
 		reject(c, err)
 		return err
 	}
-	tolerateStalls(raw)
 	l.accept.serve(ctx, c, from, h, func(net.Conn) net.Conn { return direct{c} })
 	return nil
 }
@@ -111,8 +125,8 @@ func (l *Listener) allows(from types.Member, h *Head) error {
 	return MayOpen(from.Role, h.Kind)
 }
 
-// serveConns runs take for each connection until ctx is canceled. It closes the listener and waits for all calls to return.
-func serveConns(ctx context.Context, ln net.Listener, log *slog.Logger, take func(context.Context, net.Conn) error) error {
+// ServeConns runs take for each connection until ctx is canceled, and closes the connection when take returns. It closes the listener and waits for all calls to return.
+func ServeConns(ctx context.Context, ln net.Listener, log *slog.Logger, take func(context.Context, net.Conn) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var taken sync.WaitGroup
 	defer taken.Wait()

@@ -13,6 +13,9 @@ const ackPoll = ackTimeout / 4
 // tolerateStalls lets the reader of a direct stream pause for any time. TCP_USER_TIMEOUT would close the connection then, because
 // it also limits how long the receive window may be full. A timer takes over its other job until the connection is closed.
 func tolerateStalls(c net.Conn) {
+	if wrapper, ok := c.(interface{ Unwrap() net.Conn }); ok {
+		c = wrapper.Unwrap()
+	}
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
 		return

@@ -105,3 +105,25 @@ func takeHello(c net.Conn) (linkID, error) {
 	}
 	return id, c.SetReadDeadline(time.Time{})
 }
+
+// Dial connects to a port of another member and performs a TLS handshake for one ALPN protocol. The connection detects a dead host.
+// Errors: ErrUnavailable.
+func Dial(ctx context.Context, address string, conf *tls.Config, proto string) (*tls.Conn, error) {
+	c, err := dialTLS(ctx, address, conf, proto, dialTimeout)
+	if err == nil {
+		tolerateStalls(c.NetConn())
+	}
+	return c, err
+}
+
+// Accept performs the TLS handshake of a connection that Dial opened. It requires a verified client certificate.
+func Accept(ctx context.Context, raw net.Conn, conf *tls.Config, proto string) (*tls.Conn, error) {
+	c := tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hi *tls.ClientHelloInfo) (*tls.Config, error) {
+		return settings(hi, conf, tls.RequireAndVerifyClientCert, proto)
+	}})
+	if err := handshake(ctx, c); err != nil {
+		return nil, err
+	}
+	tolerateStalls(raw)
+	return c, nil
+}

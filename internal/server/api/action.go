@@ -18,7 +18,7 @@ import (
 //nolint:gochecknoglobals // a table, never written
 var resources = map[string]string{
 	"builds": "templates", "files": "templates", "uploads": "templates", "own": "keys", "orphans": "vms", "api-keys": "keys", "access-tokens": "keys",
-	"schedule": "scheduler", "members": "nodes", "slaves": "nodes", "host": "nodes", "certificates": "nodes", "status": "", "teams": "", "openapi.json": "", "whoami": "",
+	"schedule": "scheduler", "members": "nodes", "servers": "nodes", "slaves": "nodes", "host": "nodes", "certificates": "nodes", "status": "", "teams": "", "openapi.json": "", "whoami": "",
 	"default-templates": "templates", "unstable": "usage", "watch": "", "backups": "", "restore": "",
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/compat"
@@ -207,10 +208,13 @@ func (e *edge) serve(handle httpio.Handler) http.Handler {
 		}
 		ctx, cancel := e.whileAuthorized(ctx, op)
 		defer cancel()
-		if err = handle(w, r.WithContext(ctx)); err != nil && errors.Is(context.Cause(ctx), errRevoked) {
-			err = errRevoked // the handler's own error would invite a retry
-		}
-		if err != nil {
+		switch err, cause := handle(w, r.WithContext(ctx)), context.Cause(ctx); {
+		case err == nil:
+		case errors.Is(cause, errRevoked):
+			op.fail(errRevoked) // the handler's own error would invite a retry
+		case errors.Is(cause, errdefs.ErrUnavailable): // the server's term has ended
+			op.fail(cause)
+		default:
 			op.fail(err)
 		}
 	})

@@ -30,6 +30,10 @@ func (op *operation) record() {
 		r.Reason = op.err.Error()
 	}
 	op.edge.audit.Add(r)
+	// With several servers, the response waits until its record would survive a failover. Sandbox operations cannot afford that wait.
+	if r.Status < http.StatusBadRequest && !r.Anonymous && op.route.action.Resource != "sandboxes" {
+		op.edge.audit.Commit(op.request.Context())
+	}
 }
 
 // target returns the request's target for the audit log: the path's wildcards, such as "TEMPLATE/TAG", or else the target that the handler

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,6 +46,8 @@ type Config struct {
 	Metrics prometheus.Registerer
 	// OnWriteError is called with the error when writes start to fail, and with nil when they recover.
 	OnWriteError func(ctx context.Context, why error)
+	// Replicated means that queued records reach the files only through the leader: see Chain and Apply.
+	Replicated bool
 }
 
 // Log is the audit log of a server.
@@ -52,6 +55,9 @@ type Log struct {
 	cfg   Config
 	queue queue
 	out   *forwarder
+	// commit is set while this server leads a replicated log. draining is held from a peek at the queue until the drop.
+	commit   atomic.Pointer[func(context.Context) error]
+	draining sync.Mutex
 
 	// mu guards the following fields and the files, and is held during writes.
 	mu sync.Mutex
@@ -110,24 +116,28 @@ func (l *Log) Run(ctx context.Context) error {
 	defer flush.Stop()
 	defer head.Stop()
 	defer tidy.Stop()
+	filled, save, finish := l.queue.filled, l.save, l.close
+	if l.cfg.Replicated {
+		filled, save, finish = nil, l.trySave, l.sync // storing the head would need a quorum
+	}
 	for {
 		var err error
 		saved := false
 		select {
-		case <-l.queue.filled:
+		case <-filled:
 			err = l.do(ctx, l.write)
 		case <-flush.C:
 			l.queue.summarize(time.Now())
 			err = l.do(ctx, l.write, l.sync)
 		case <-head.C:
-			err, saved = l.do(ctx, l.write, l.save), true
+			err, saved = l.do(ctx, l.write, save), true
 		case <-tidy.C:
 			err = l.do(ctx, l.expire)
 		case <-ctx.Done():
 			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), headInterval)
 			defer cancel()
 			l.queue.summarize(time.Time{})
-			if err = l.do(last, l.write, l.close); err != nil {
+			if err = l.do(last, l.write, finish); err != nil {
 				l.cfg.Log.LogAttrs(last, slog.LevelError, "audit records are lost", slog.Int("records", l.queue.size()), slog.String("err", err.Error()))
 			}
 			return nil
@@ -166,6 +176,7 @@ func (l *Log) reportHealth(ctx context.Context, err error) {
 
 // Freeze writes the queued records and calls f while the files and the stored head do not change. New records wait in the queue.
 func (l *Log) Freeze(ctx context.Context, f func(context.Context) error) error {
+	l.Commit(ctx)
 	return l.do(ctx, func(ctx context.Context) error {
 		_ = l.write(ctx) // continue if the disk is full; Run reports write errors
 		_ = l.save(ctx)

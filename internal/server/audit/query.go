@@ -49,6 +49,7 @@ func (l *Log) Query(ctx context.Context, q Query) ([]Entry, error) {
 	if q.Outcome != "" && !slices.Contains([]string{OutcomeDone, OutcomeRefused, OutcomeFailed}, q.Outcome) {
 		return nil, errdefs.Invalidf("outcome %.40q: must be %s, %s or %s", q.Outcome, OutcomeDone, OutcomeRefused, OutcomeFailed)
 	}
+	l.Commit(ctx)
 	var files []types.AuditFile
 	_ = l.do(ctx, func(ctx context.Context) error {
 		err := l.write(ctx) // include queued records; Run reports write errors

@@ -34,6 +34,7 @@ type Problem struct {
 
 // Verify checks the hash chain of all lines, and compares it with the head in the store.
 func (l *Log) Verify(ctx context.Context) (Report, error) {
+	l.Commit(ctx)
 	var head types.AuditHead
 	err := l.do(ctx, func(ctx context.Context) (err error) {
 		_ = l.write(ctx) // verify even if the disk is full; Run reports write errors

@@ -114,6 +114,9 @@ func (l *Log) truncateTorn() error {
 
 // write writes the queued records. It requires mu.
 func (l *Log) write(ctx context.Context) error {
+	if l.cfg.Replicated {
+		return nil
+	}
 	for batch := l.queue.peek(maxBatch); len(batch) > 0; batch = l.queue.peek(maxBatch) {
 		if err := l.prepareFile(ctx); err != nil {
 			return err

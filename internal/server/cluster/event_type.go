@@ -99,6 +99,12 @@ func memberEvents() []EventType {
 		{"node_disk_pressure", "a node's disk is nearly full, so it receives no new sandboxes"},
 		{"node_disk_room", "a node has enough free disk space again"},
 		{"member_joined", "a host joined the cluster"},
+		{"server_joined", "a host joined the cluster as a server"},
+		{"server_promoted", "a server became a voter"},
+		{"server_unreachable", "the leader no longer receives a server's heartbeats"},
+		{"server_ready", "an unreachable server is ready again"},
+		{"server_removed", "a server left the cluster or was removed"},
+		{"leader_elected", "a server became the leader"},
 		{"member_left", "a host left the cluster or was removed"},
 		{"member_duplicated", "a second host presented a member's identity and was rejected; the fields connected and rejected have the addresses"},
 		{"authority_changed", "a CA rotation advanced; the message describes the stage"},
@@ -134,7 +140,7 @@ func IsClusterEvent(kind string) bool {
 		return false
 	}
 	about, _, _ := strings.Cut(kind, "_")
-	return slices.Contains([]string{"node", "member", "token", "user", "project", "audit"}, about)
+	return slices.Contains([]string{"node", "member", "server", "leader", "token", "user", "project", "audit"}, about)
 }
 
 // checkEventType returns ErrInvalid for an unknown event type. It is called only if a query found nothing, because a newer node may report

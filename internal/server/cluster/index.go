@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -360,4 +362,11 @@ func (x *Index) Paused() []types.Sandbox {
 		out = append(out, x.byID[id].Sandbox)
 	}
 	return out
+}
+
+// Entries returns all entries, including those of deleted sandboxes, in no order. The caller must not modify them.
+func (x *Index) Entries() []*Entry {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return slices.Collect(maps.Values(x.byID))
 }

@@ -61,6 +61,8 @@ type nodeEntry struct {
 	seenSinceStart, overdue, hasLease bool
 	// downAtStart means that it had no lease when the server started. vmsPending means that it has not reported its VMs since then.
 	downAtStart, vmsPending bool
+	// inherited means that the index has the previous leader's view of its sandboxes.
+	inherited bool
 	// restoredAt is when the record was loaded from the store.
 	restoredAt time.Time
 	// announced is the state that was last announced. disconnected is set if the link closed after the last heartbeat.

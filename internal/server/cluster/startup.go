@@ -60,8 +60,34 @@ func (f *NodeTable) HasUnreported(now time.Time) bool {
 // hasUncounted is HasUnreported for sandboxes and VMs. A node has DownAfter to report its VMs once it is ready.
 func (f *NodeTable) hasUncounted(now time.Time) bool {
 	return f.anyAlive(now, func(m *nodeEntry) bool {
-		return !m.seenSinceStart || m.vmsPending && now.Sub(m.stateAt) < f.limits.DownAfter
+		return !m.seenSinceStart && !m.inherited || m.vmsPending && m.epoch != 0 && now.Sub(m.stateAt) < f.limits.DownAfter
 	})
+}
+
+// HasUnlisted reports whether a live node other than except may have sandboxes that the index lacks.
+func (f *NodeTable) HasUnlisted(now time.Time, except types.NodeID) bool {
+	return f.anyAlive(now, func(m *nodeEntry) bool { return !m.seenSinceStart && !m.inherited && m.record.ID != except })
+}
+
+// MarkInherited records that the index has the previous leader's view of the nodes that have not reported yet. Lists and quotas no longer
+// wait for them.
+func (f *NodeTable) MarkInherited() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, m := range f.members {
+		m.inherited = m.epoch == 0
+	}
+}
+
+// IsSilent reports whether a node has not registered since the server started, and whether it also has no presence lease.
+func (f *NodeTable) IsSilent(id types.NodeID) (silent, down bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[id]
+	if m == nil || m.epoch != 0 {
+		return false, false
+	}
+	return true, m.state == types.NodeDown
 }
 
 // FirstReport reports whether a node's first full report since the server started is missing, and whether it is still expected. A node
@@ -79,7 +105,7 @@ func (f *NodeTable) FirstReport(id types.NodeID, now time.Time) (missing, expect
 // AwaitIndex delays a read until the live nodes have reported their sandboxes, but not beyond listHold after the server started.
 func (c *Cluster) AwaitIndex(ctx context.Context) {
 	if left := listHold - time.Since(c.Started); left > 0 && !c.Limits.Standalone {
-		_ = await(ctx, left, c.Nodes.HasUnreported) // the read continues without the missing nodes
+		_ = await(ctx, left, func(now time.Time) bool { return c.Nodes.HasUnlisted(now, "") }) // the read continues without the missing nodes
 	}
 }
 

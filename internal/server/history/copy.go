@@ -30,7 +30,7 @@ func Check(ctx context.Context, path string) error {
 		err = errors.New(result)
 	}
 	if err == nil {
-		err = migrate(ctx, db)
+		err = migrate(ctx, db, singleVersion)
 	}
 	if err = errors.Join(err, db.Close()); err != nil {
 		return fmt.Errorf("check the history: %w", err)

@@ -75,7 +75,7 @@ func truncated(e Event) (Event, error) {
 	if e.Time.IsZero() {
 		e.Time = time.Now()
 	}
-	e.Time = e.Time.UTC()
+	e.ID, e.Time = 0, e.Time.UTC()
 	e.Message = truncate(e.Message, maxMessage)
 	fields := make(map[string]string, min(len(e.Fields), maxFields)+1)
 	for k, v := range e.Fields {

@@ -35,6 +35,8 @@ type Config struct {
 	// MaxAge and MaxEvents limit retention. 0 means 30 days and 1,000,000 events.
 	MaxAge    time.Duration
 	MaxEvents int64
+	// Replicated prepares the history for Apply.
+	Replicated bool
 }
 
 const (
@@ -60,7 +62,9 @@ type History struct {
 type batch struct {
 	events []Event
 	usage  types.UsageBatch
-	result chan error // buffered; nil if no caller waits
+	// position is the batch's position in the replication log, or 0.
+	position int64
+	result   chan error // buffered; nil if no caller waits
 }
 
 // weight is the batch's share of the semaphore. It is at least 1, so that every admitted batch fits in the queue.
@@ -108,7 +112,11 @@ func (h *History) open(ctx context.Context) error {
 		return err
 	}
 	h.write.SetMaxOpenConns(1)
-	if err := migrate(ctx, h.write); err != nil {
+	version := singleVersion
+	if h.cfg.Replicated {
+		version++
+	}
+	if err := migrate(ctx, h.write, version); err != nil {
 		return err
 	}
 	if _, err := h.write.ExecContext(ctx, indexProjects); err != nil { // the disk is full; queries are only slower
@@ -159,26 +167,26 @@ func (h *History) Close() error {
 // Append stores events and returns once they are durable. It blocks while 16,384 events are queued. Errors: ErrInvalid, ErrExhausted if ctx
 // is done while the queue is full, ErrUnavailable after Run has returned.
 func (h *History) Append(ctx context.Context, events []Event) error {
-	events = h.withoutStored(ctx, events)
-	for len(events) > 0 {
+	events, err := h.Prepare(ctx, events)
+	for len(events) > 0 && err == nil {
 		n := min(len(events), maxAppend)
-		if err := h.append(ctx, events[:n]); err != nil {
-			return err
-		}
-		events = events[n:]
+		err, events = h.enqueue(ctx, &batch{events: events[:n], result: make(chan error, 1)}), events[n:]
 	}
-	return nil
+	return err
 }
 
-func (h *History) append(ctx context.Context, events []Event) error {
-	b := &batch{events: make([]Event, len(events)), result: make(chan error, 1)}
+// Prepare returns a copy of events as Append would store them: truncated, without IDs, and without most of those that are stored already.
+// Errors: ErrInvalid.
+func (h *History) Prepare(ctx context.Context, events []Event) ([]Event, error) {
+	events = h.withoutStored(ctx, events)
+	out := make([]Event, len(events))
 	for i, e := range events {
 		var err error
-		if b.events[i], err = truncated(e); err != nil {
-			return err
+		if out[i], err = truncated(e); err != nil {
+			return nil, err
 		}
 	}
-	return h.enqueue(ctx, b)
+	return out, nil
 }
 
 // enqueue queues a batch and waits until it is written.

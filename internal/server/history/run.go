@@ -20,8 +20,8 @@ const (
 	droppedType = "history.dropped"
 )
 
-const insertEvent = `INSERT INTO events (time, type, node_id, sequence, sandbox_id, message, fields)
-	VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`
+const insertEvent = `INSERT INTO events (id, time, type, node_id, sequence, sandbox_id, message, fields)
+	VALUES (nullif(?, 0), ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`
 
 // Run writes queued batches and prunes old events until ctx is done. It flushes the queue before it returns. Write errors go to the callers
 // of Append. Run may be called only once.
@@ -100,7 +100,7 @@ func (h *History) insert(ctx context.Context, all []*batch, dropped int64) error
 		if err := h.insertMetadata(ctx, tx, b.events); err != nil {
 			return err
 		}
-		if err := insertUsage(ctx, tx, b.usage); err != nil {
+		if err := errors.Join(insertUsage(ctx, tx, b.usage), setPosition(ctx, tx, b.position)); err != nil {
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func insertOne(ctx context.Context, stmt *sql.Stmt, e *Event) error {
 		fields = sql.NullString{String: string(text), Valid: true}
 	}
 	sequence := sql.NullInt64{Int64: e.Sequence, Valid: e.Sequence != 0}
-	_, err := stmt.ExecContext(ctx, e.Time.UnixNano(), e.Type, string(e.NodeID), sequence, string(e.SandboxID), e.Message, fields)
+	_, err := stmt.ExecContext(ctx, e.ID, e.Time.UnixNano(), e.Type, string(e.NodeID), sequence, string(e.SandboxID), e.Message, fields)
 	if err != nil {
 		return fmt.Errorf("insert event %s: %w", e.Type, err)
 	}

@@ -26,8 +26,15 @@ func migrations() []string {
 		CREATE INDEX events_by_sandbox ON events (sandbox_id, id) WHERE sandbox_id <> '';
 		CREATE INDEX events_by_type ON events (type, id);
 		CREATE INDEX events_by_time ON events (time);`,
+		`
+		CREATE TABLE log_position (position INTEGER NOT NULL);
+		INSERT INTO log_position VALUES (0);`,
 	}
 }
+
+// singleVersion is the schema version that a single server needs. Only a replicated history has the next one, so that versions without
+// replication refuse to open it.
+const singleVersion = 1
 
 // projectOf is the project of an event, NULL for "default".
 const projectOf = "json_extract(fields, '$." + projectField + "')"
@@ -36,8 +43,8 @@ const projectOf = "json_extract(fields, '$." + projectField + "')"
 // file, and SQLite maintains the index for them.
 const indexProjects = "CREATE INDEX IF NOT EXISTS events_by_project ON events (" + projectOf + ", id) WHERE " + projectOf + " IS NOT NULL"
 
-// migrate applies the pending migrations, each in its own transaction.
-func migrate(ctx context.Context, db *sql.DB) error {
+// migrate applies the pending migrations up to a version, each in its own transaction.
+func migrate(ctx context.Context, db *sql.DB, version int) error {
 	steps := migrations()
 	var have int
 	if err := db.QueryRowContext(ctx, "PRAGMA user_version").Scan(&have); err != nil {
@@ -47,7 +54,7 @@ func migrate(ctx context.Context, db *sql.DB) error {
 		return errdefs.Unsupportedf("the history has schema version %d and this build supports up to %d: run a newer cloister",
 			have, len(steps))
 	}
-	for i := have; i < len(steps); i++ {
+	for i := have; i < version; i++ {
 		if err := applyMigration(ctx, db, steps[i], i+1); err != nil {
 			return fmt.Errorf("migrate to schema version %d: %w", i+1, err)
 		}

@@ -140,11 +140,6 @@ var roleOfWire = map[clusterv1.Role]types.Role{
 	clusterv1.Role_ROLE_NODE: types.RoleNode, clusterv1.Role_ROLE_PROXY: types.RoleProxy, clusterv1.Role_ROLE_SERVER: types.RoleServer,
 }
 
-// errOneServer returns the error for a second server that tries to join.
-func errOneServer() error {
-	return errdefs.Unsupportedf("servers cannot join yet: a cluster has one server; join as a node or as a proxy")
-}
-
 // Join admits a host that presents a valid join token, and issues its certificate.
 func (ms *Manager) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
 	resp, err := ms.join(ctx, req)
@@ -208,7 +203,7 @@ func (ms *Manager) readJoin(req *clusterv1.JoinRequest) (store.Admission, error)
 		return store.Admission{}, errdefs.Invalidf("role %d: must be node or proxy", req.GetRole())
 	}
 	if role == types.RoleServer {
-		return store.Admission{}, errOneServer()
+		return store.Admission{}, errdefs.Unsupportedf("this host's version cannot join as a server: upgrade it, or join as a node or as a proxy")
 	}
 	m := types.Member{Role: role, ID: req.GetId()}
 	if err := types.CheckMember(m); err != nil {

@@ -27,13 +27,16 @@ type LaunchAuthenticator interface {
 type launched struct {
 	auth     LaunchAuthenticator
 	launchID uint32
+	// servers is the highest launch ID that becomes a server.
+	servers uint32
 	// admitMu is held while a host with a launch ID is admitted.
 	admitMu sync.Mutex
 }
 
-// SetLaunch sets the server's launch ID, and the authenticator for other launched hosts. Call it before serving requests.
-func (ms *Manager) SetLaunch(number uint32, door LaunchAuthenticator) {
-	ms.admission.launchID, ms.admission.auth = number, door
+// SetLaunch sets the server's launch ID, the highest one that becomes a server, and the authenticator for other launched hosts. Call it
+// before serving requests.
+func (ms *Manager) SetLaunch(number, servers uint32, door LaunchAuthenticator) {
+	ms.admission.launchID, ms.admission.servers, ms.admission.auth = number, servers, door
 }
 
 // Invite creates a join token for a host that proves knowledge of the launch token.
@@ -53,11 +56,15 @@ func (ms *Manager) invite(ctx context.Context, req *clusterv1.InviteRequest) (*c
 	if err != nil {
 		return nil, err
 	}
-	made, err := ms.CreateToken(ctx, TokenRequest{TTL: inviteTTL, byLaunchToken: true})
+	ask := TokenRequest{TTL: inviteTTL, byLaunchToken: true}
+	if n := req.GetNumber(); n > 0 && n <= ms.admission.servers {
+		ask.Role = types.RoleServer
+	}
+	made, err := ms.CreateToken(ctx, ask)
 	if err != nil {
 		return nil, fmt.Errorf("invite a host: %w", err)
 	}
-	return &clusterv1.InviteResponse{Proof: proof, Token: made.Text}, nil
+	return &clusterv1.InviteResponse{Proof: proof, Token: made.Text, Servers: ms.admission.servers}, nil
 }
 
 // RevokeInvites revokes the unused join tokens that hosts obtained with the launch token. It is part of rotating that token: a host that

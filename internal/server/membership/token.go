@@ -84,8 +84,7 @@ type CreatedToken struct {
 	Servers []string
 }
 
-// CreateToken creates a join token, and opens the cluster port if necessary. Errors: ErrInvalid, ErrUnsupported for the server role,
-// ErrConflict if the port is in use.
+// CreateToken creates a join token, and opens the cluster port if necessary. Errors: ErrInvalid, ErrConflict if the port is in use.
 func (ms *Manager) CreateToken(ctx context.Context, req TokenRequest) (CreatedToken, error) {
 	if err := ms.admission.check(); err != nil {
 		return CreatedToken{}, err
@@ -129,9 +128,9 @@ func (r *TokenRequest) check() (uses int, err error) {
 	}
 	switch {
 	case !r.Role.Valid():
-		return 0, errdefs.Invalidf("role %.40q: must be node or proxy", r.Role)
-	case r.Role == types.RoleServer:
-		return 0, errOneServer()
+		return 0, errdefs.Invalidf("role %.40q: must be node, proxy or server", r.Role)
+	case r.Role == types.RoleServer && uses != 1:
+		return 0, errdefs.Invalidf("uses %d: a server token grants all secrets of the cluster, so it admits one host; create one token for each server", uses)
 	case r.Replace && r.Role != types.RoleNode:
 		return 0, errdefs.Invalidf("replace applies only to nodes, not to a %s", r.Role)
 	case r.TTL < MinTokenTTL || r.TTL > MaxTokenTTL:

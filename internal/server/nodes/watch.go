@@ -144,3 +144,24 @@ func (ns *Manager) recordTransition(ctx context.Context, t cluster.Transition) {
 		Fields: map[string]string{"from": string(t.From), "at": t.At.UTC().Format(time.RFC3339Nano)},
 	})
 }
+
+// Inherit indexes the sandboxes that the previous leader knew on nodes that have not registered with this one. Without it, the sandboxes on
+// a dead leader's host would vanish from lists and quotas, and would never be marked lost.
+func (ns *Manager) Inherit(ctx context.Context, entries []cluster.Entry) {
+	now, nodes := time.Now(), make(map[types.NodeID]bool)
+	for _, e := range entries {
+		box := &e.Sandbox
+		if silent, _ := ns.cluster.Nodes.IsSilent(box.NodeID); !silent || !ns.cluster.IsHome(box.NodeID, box.ID) || ns.cluster.Records.KillPending(box.ID) {
+			continue
+		}
+		e.Sequence, e.Epoch = 0, 0 // any report replaces it
+		ns.cluster.Index.Apply(&e, now)
+		nodes[box.NodeID] = true
+	}
+	ns.cluster.Nodes.MarkInherited()
+	for id := range nodes {
+		if _, down := ns.cluster.Nodes.IsSilent(id); down { // Sweep will not report another transition
+			ns.markLost(ctx, cluster.Transition{Node: id, Name: ns.cluster.Nodes.NameOf(id), Silent: now.Sub(ns.cluster.Started)})
+		}
+	}
+}

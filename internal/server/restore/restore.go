@@ -52,6 +52,12 @@ func Mark(dir string, backupCreatedAt time.Time) error {
 	return nil
 }
 
+// IsPending reports whether a server's directory is marked.
+func IsPending(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, markerFile))
+	return err == nil
+}
+
 // Config has the dependencies of a Manager.
 type Config struct {
 	// Dir is the server's directory. It is empty on a node.

@@ -49,3 +49,9 @@ func markBooted(dir string) error {
 	}
 	return nil
 }
+
+// HasStarted reports whether the store in dir has completed its first start.
+func HasStarted(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, bootedName))
+	return err == nil
+}

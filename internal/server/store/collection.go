@@ -225,7 +225,7 @@ func unchanged(key string, rev int64) clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(key), "=", rev)
 }
 
-// commit runs one transaction, and returns whether its conditions were true and the resulting revision. With the context of a Term that has
+// commit runs one transaction, and returns whether its conditions were true and the resulting revision. With the client of a term that has
 // ended, it returns ErrUnavailable. Canceling ctx does not interrupt a transaction that has started, because its outcome would be unknown.
 func commit(ctx context.Context, client *clientv3.Client, when []clientv3.Cmp, then []clientv3.Op) (bool, int64, error) {
 	if err := ctx.Err(); err != nil {
@@ -233,15 +233,21 @@ func commit(ctx context.Context, client *clientv3.Client, when []clientv3.Cmp, t
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)
 	defer cancel()
-	term, when, otherwise := guarded(ctx, when)
+	term, _ := client.KV.(*fence) // nil on a single server
+	when, otherwise, err := term.guard(when, then)
+	if err != nil {
+		return false, 0, err
+	}
 	resp, err := client.Txn(ctx).If(when...).Then(then...).Else(otherwise...).Commit()
 	if err != nil && !rejected(ctx, client, then, err) {
-		return false, 0, fmt.Errorf("%w; %w", mapError(err), ErrUnconfirmed)
+		err = fmt.Errorf("%w; %w", mapError(err), ErrUnconfirmed)
+		term.end(err) // the server's memory may now differ from the store
+		return false, 0, err
 	}
 	if err != nil {
 		return false, 0, mapError(err)
 	}
-	if err := term.over(resp); err != nil {
+	if err := term.check(resp); err != nil {
 		return false, 0, err
 	}
 	return resp.Succeeded, resp.Header.GetRevision(), nil

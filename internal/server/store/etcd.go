@@ -46,7 +46,7 @@ const remedy = "if its files are damaged, restore the directory from a backup, o
 var setSegmentBytes = sync.OnceFunc(func() { wal.SegmentSizeBytes = segmentBytes })
 
 // memberConfig returns the configuration of a single member without listeners.
-func memberConfig(cfg Config) (*embed.Config, error) {
+func memberConfig(cfg Config, gates string) (*embed.Config, error) {
 	peer, err := url.Parse(unusedPeerURL)
 	if err != nil {
 		return nil, fmt.Errorf("parse peer address: %w", err)
@@ -72,7 +72,7 @@ func memberConfig(cfg Config) (*embed.Config, error) {
 	if !ok {
 		return nil, fmt.Errorf("etcd feature gate: %w", errors.ErrUnsupported)
 	}
-	if err := gate.Set(featureGates); err != nil {
+	if err := gate.Set(gates); err != nil {
 		return nil, fmt.Errorf("etcd feature gate: %w", err)
 	}
 	return c, nil
@@ -81,7 +81,7 @@ func memberConfig(cfg Config) (*embed.Config, error) {
 // startMember starts etcd and waits until it is ready. On an error, it stops etcd again.
 func startMember(ctx context.Context, cfg Config) (*embed.Etcd, error) {
 	setSegmentBytes()
-	c, err := memberConfig(cfg)
+	c, err := memberConfig(cfg, featureGates)
 	if err != nil {
 		return nil, err
 	}
@@ -89,6 +89,11 @@ func startMember(ctx context.Context, cfg Config) (*embed.Etcd, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start etcd in %s: %w; %s", cfg.Dir, err, remedy)
 	}
+	return awaitReady(ctx, cfg, e)
+}
+
+// awaitReady waits until etcd has a leader. On an error, it stops etcd.
+func awaitReady(ctx context.Context, cfg Config, e *embed.Etcd) (_ *embed.Etcd, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	select {

@@ -22,7 +22,8 @@ type Entry struct {
 	Value string `json:"value"`
 }
 
-// Export returns all records at one revision, sorted by key. It omits leased records, which describe running processes.
+// Export returns all records at one revision, sorted by key, as those of a single server. It omits leased records, which describe running
+// processes.
 func (s *Store) Export(ctx context.Context) ([]Entry, error) {
 	all := collection[struct{}]{client: s.client, prefix: root + "records"}
 	var out []Entry
@@ -33,8 +34,8 @@ func (s *Store) Export(ctx context.Context) ([]Entry, error) {
 			return nil, err
 		}
 		for _, kv := range kvs {
-			if kv.GetLease() == 0 {
-				out = append(out, Entry{Key: string(kv.GetKey()), Value: string(kv.GetValue())})
+			if key, ok := s.exportedKey(string(kv.GetKey())); ok && kv.GetLease() == 0 {
+				out = append(out, Entry{Key: key, Value: string(kv.GetValue())})
 			}
 		}
 		if !more || len(kvs) == 0 {
@@ -42,6 +43,14 @@ func (s *Store) Export(ctx context.Context) ([]Entry, error) {
 		}
 		from, rev = string(kvs[len(kvs)-1].GetKey())+"\x00", at
 	}
+}
+
+// exportedKey returns a record's key in the store of a single server, or false if that server would not have the record.
+func (s *Store) exportedKey(key string) (string, bool) {
+	if heads := s.heads(); strings.HasPrefix(key, heads.prefix) {
+		return heads.key(soleServer), key == heads.key(s.server)
+	}
+	return key, key != leaderKey && !strings.HasPrefix(key, s.servers.prefix) && !strings.HasPrefix(key, logPrefix)
 }
 
 // Import creates a store with the entries of Export. cfg.Dir must contain the master key of the exported store, and no other store.

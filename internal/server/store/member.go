@@ -91,11 +91,19 @@ func (m *Member) check() error {
 	if err := types.CheckMember(m.Member()); err != nil {
 		return err
 	}
-	if !memberNamePattern.MatchString(m.Name) {
-		return errdefs.Invalidf("name %.80q: must be 1 to 63 letters, digits, '.', '_' and '-', starting and ending with a letter or digit", m.Name)
+	if err := CheckMemberName(m.Name); err != nil {
+		return err
 	}
 	if m.KeyFingerprint == "" || len(m.Certificates) == 0 {
 		return errdefs.Invalidf("%s: a key fingerprint and a certificate are required", m.Member())
+	}
+	return nil
+}
+
+// CheckMemberName validates the name of a member or server. Errors: ErrInvalid.
+func CheckMemberName(name string) error {
+	if !memberNamePattern.MatchString(name) {
+		return errdefs.Invalidf("name %.80q: must be 1 to 63 letters, digits, '.', '_' and '-', starting and ending with a letter or digit", name)
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // AdoptMember stores a member that has a certificate and no record. If its name is invalid or taken, its ID becomes its name.
@@ -36,4 +38,26 @@ func (mr *MemberRecords) AdoptMember(ctx context.Context, m Member) (Member, err
 		}
 	}
 	return Member{}, mr.members().changed(m.key())
+}
+
+// ForgetMember deletes a member's record without revoking its certificates. It is for a node whose host has become a server, which issues
+// the node's certificates itself. A missing record is not an error.
+func (mr *MemberRecords) ForgetMember(ctx context.Context, m types.Member) error {
+	r, err := orNone(mr.members().get(ctx, m.String()))
+	if err != nil || r.Revision == 0 {
+		return err
+	}
+	ops := []clientv3.Op{clientv3.OpDelete(mr.members().key(r.Name))}
+	if r.Value.RemovedAt.IsZero() {
+		ops = append(ops, clientv3.OpDelete(mr.memberNames().key(r.Value.nameKey())))
+	}
+	done, rev, err := commit(ctx, mr.client, []clientv3.Cmp{unchanged(mr.members().key(r.Name), r.Revision)}, ops)
+	switch {
+	case err != nil:
+		return fmt.Errorf("delete the record of %s: %w", m, err)
+	case !done:
+		return mr.members().changed(r.Name)
+	}
+	mr.revocations.forget(r.Name, rev)
+	return nil
 }

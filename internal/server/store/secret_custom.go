@@ -50,3 +50,12 @@ func (s *Store) ReplaceSecret(ctx context.Context, name string, plain []byte) er
 	_, err := s.secrets.put(ctx, name, s.seal.seal(name, plain))
 	return err
 }
+
+// ReadSecret returns the named cluster secret. Errors: ErrNotFound.
+func (s *Store) ReadSecret(ctx context.Context, name string) ([]byte, error) {
+	r, err := s.secrets.get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return s.seal.open(name, r.Value)
+}

@@ -21,11 +21,13 @@ func (s *Store) clearSpaceAlarm(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read alarms: %w", mapError(err))
 	}
-	full := slices.ContainsFunc(alarms.Alarms, func(a *etcdserverpb.AlarmMember) bool { return a.GetAlarm() == etcdserverpb.AlarmType_NOSPACE })
-	if !full {
+	srv := s.etcd.Server
+	full := slices.IndexFunc(alarms.Alarms, func(a *etcdserverpb.AlarmMember) bool {
+		return a.GetAlarm() == etcdserverpb.AlarmType_NOSPACE && a.GetMemberID() == uint64(srv.MemberID()) // each server clears its own
+	})
+	if full < 0 {
 		return nil
 	}
-	srv := s.etcd.Server
 	if _, err := s.client.Compact(ctx, srv.KV().Rev(), clientv3.WithCompactPhysical()); err != nil {
 		s.log.DebugContext(ctx, "nothing to compact", slog.Any("err", err))
 	}
@@ -35,7 +37,7 @@ func (s *Store) clearSpaceAlarm(ctx context.Context) error {
 	if size := srv.Backend().Size(); size >= s.quota {
 		return errdefs.Exhaustedf("its records use %d of %d bytes; remove unused templates, snapshots or keys", size, s.quota)
 	}
-	if _, err := s.client.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
+	if _, err := s.client.AlarmDisarm(ctx, (*clientv3.AlarmMember)(alarms.Alarms[full])); err != nil {
 		return fmt.Errorf("disarm: %w", mapError(err))
 	}
 	return nil

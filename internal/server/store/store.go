@@ -47,8 +47,11 @@ type Store struct {
 	*NetworkRecords
 	*VMRecords
 	*WorkshopRecords
+	*ServerRecords
+	*LogRecords
 
-	dir   string
+	dir string
+	// lock is nil in a Store that shares the etcd member of a Peer.
 	lock  *os.File
 	etcd  *embed.Etcd
 	quota int64
@@ -60,9 +63,27 @@ type base struct {
 	log    *slog.Logger
 }
 
-// Open starts the store in cfg.Dir and returns once it is ready. etcd's goroutines run until Close.
-// Errors: ErrConflict when another process has the directory open.
+// Open starts the store of a single server in cfg.Dir and returns once it is ready. etcd's goroutines run until Close.
+// Errors: ErrConflict when another process has the directory open, or when the store is replicated.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
+	if IsReplicated(cfg.Dir) {
+		return nil, errdefs.Conflictf("the store in %s is one of several replicas and cannot be opened alone", cfg.Dir)
+	}
+	s, err := open(ctx, cfg, startMember)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.clearSpaceAlarm(ctx); err != nil {
+		cfg.Logger.LogAttrs(ctx, slog.LevelError, "the cluster store is full and rejects writes", slog.Any("err", err))
+	}
+	if err := s.load(ctx); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// open locks and prepares the directory, and starts etcd with start.
+func open(ctx context.Context, cfg Config, start func(context.Context, Config) (*embed.Etcd, error)) (*Store, error) {
 	if cfg.Dir == "" || cfg.Logger == nil {
 		return nil, errdefs.Invalidf("store: a directory and a logger are required")
 	}
@@ -89,7 +110,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := releaseSpare(cfg.Dir); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	e, err := startMember(ctx, cfg)
+	e, err := start(ctx, cfg)
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
@@ -102,13 +123,15 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s := newStore(cfg, e, seal)
 	s.lock = lock
-	if err := s.clearSpaceAlarm(ctx); err != nil {
-		cfg.Logger.LogAttrs(ctx, slog.LevelError, "the cluster store is full and rejects writes", slog.Any("err", err))
-	}
-	if err := errors.Join(s.loadKeys(ctx), s.loadUsers(ctx), s.loadMembers(ctx), s.loadVolumes(ctx), s.loadNetworks(ctx), s.vms.load(ctx), s.images.load(ctx), s.workshops.load(ctx)); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
 	return s, nil
+}
+
+// load checks the format and fills the in-memory caches.
+func (s *Store) load(ctx context.Context) error {
+	if _, err := s.Format(ctx); err != nil {
+		return err
+	}
+	return errors.Join(s.loadKeys(ctx), s.loadUsers(ctx), s.loadMembers(ctx), s.loadVolumes(ctx), s.loadNetworks(ctx), s.vms.load(ctx), s.images.load(ctx), s.workshops.load(ctx))
 }
 
 // isNew reports whether dir has no etcd member data.
@@ -128,7 +151,9 @@ func newStore(cfg Config, e *embed.Etcd, seal sealer) *Store {
 		},
 		ProjectRecords: &ProjectRecords{b},
 		UserRecords:    &UserRecords{base: b, users: newCollection[types.User](b.client, "users", "user"), mirror: newMirror[types.User]()},
-		AuditRecords:   &AuditRecords{b},
+		AuditRecords:   &AuditRecords{base: b, server: soleServer},
+		ServerRecords:  &ServerRecords{base: b, raft: e.Server, servers: newCollection[types.Server](b.client, "servers", "server")},
+		LogRecords:     &LogRecords{b},
 		VolumeRecords:  &VolumeRecords{base: b, volumes: newCollection[types.Volume](b.client, "volumes", "volume"), volumeCache: newMirror[types.Volume]()},
 		NetworkRecords: &NetworkRecords{
 			base: b, networks: newCollection[types.Network](b.client, "networks", "network"),
@@ -158,7 +183,9 @@ func (s *Store) Run(ctx context.Context) error {
 	g.Go(func() error { return s.images.records.watch(inner, s.images.cache.watcher()) })
 	g.Go(func() error { return s.workshops.records.watch(inner, s.workshops.cache.watcher()) })
 	g.Go(func() error { return s.followMembers(inner) })
-	g.Go(func() error { return s.watchSize(inner) })
+	if s.lock != nil { // otherwise the Peer does
+		g.Go(func() error { return s.watchSize(inner) })
+	}
 	g.Go(func() error { return s.writeUses(inner) })
 	g.Go(func() error {
 		select {
@@ -214,14 +241,18 @@ func fillLevel(size, quota int64) int64 {
 	return 0
 }
 
-// Close stops the store, waits for etcd's goroutines and unlocks the directory. It may be called only once.
+// Close stops the store, waits for etcd's goroutines and unlocks the directory. It may be called only once. Closing a leader's store leaves
+// its Peer running.
 func (s *Store) Close() error {
 	err := s.client.Close()
 	if errors.Is(err, context.Canceled) {
 		err = nil // how the in-process client reports that it was closed
 	}
-	s.etcd.Close()
-	if err := errors.Join(err, s.lock.Close()); err != nil {
+	if s.lock != nil {
+		s.etcd.Close()
+		err = errors.Join(err, s.lock.Close())
+	}
+	if err != nil {
 		return fmt.Errorf("close store: %w", err)
 	}
 	return nil

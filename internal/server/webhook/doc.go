@@ -1,6 +1,6 @@
 // Package webhook delivers the events of projects to HTTP endpoints.
 //
-// It stores one file per webhook, with the webhook's position in the event history. There is no queue: each webhook reads a few events at a
+// It stores one record per webhook, with the webhook's position in the event history. There is no queue: each webhook reads a few events at a
 // time from the history, so a slow receiver delays only its own webhook. Events of one sandbox arrive in order. After a crash the last few
 // may arrive again with the same ID. Package safedial checks each dialed address against the outbound rules.
 //

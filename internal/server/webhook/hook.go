@@ -39,8 +39,8 @@ type Hook struct {
 
 // Config holds the dependencies of the webhook manager.
 type Config struct {
-	// Dir stores the webhooks. It is empty on a node, which then has none.
-	Dir      string
+	// Records is nil on a node, which then has no webhooks.
+	Records  Records
 	History  cluster.History
 	Outbound safedial.Rules
 	Log      *slog.Logger
@@ -136,7 +136,7 @@ func (hs *Manager) Create(ctx context.Context, c Change) (Hook, error) {
 	if own >= maxOfProject || len(hs.all) >= maxHooks {
 		return Hook{}, errdefs.Conflictf("project %s has %d webhooks and the cluster has %d; the limits are %d and %d, so remove one first", h.Project, own, len(hs.all), maxOfProject, maxHooks)
 	}
-	if err := s.save(); err != nil {
+	if err := s.save(ctx); err != nil {
 		return Hook{}, err
 	}
 	hs.all[h.ID] = s
@@ -165,7 +165,7 @@ func newSecret() string {
 }
 
 func (hs *Manager) requireServer() error {
-	if hs.cfg.Dir == "" {
+	if hs.cfg.Records == nil {
 		return errdefs.Unsupportedf("webhooks are managed by the cluster's server; send the request there")
 	}
 	return nil
@@ -273,7 +273,7 @@ func (hs *Manager) Update(ctx context.Context, id string, c Change) (Status, err
 		return Status{}, errdefs.NotFoundf("webhook %.80q does not exist", id)
 	}
 	c.issuer = types.IssuerOf(ctx)
-	if err := s.change(c); err != nil {
+	if err := s.change(ctx, c); err != nil {
 		return Status{}, err
 	}
 	hs.start(s) // restart with the new settings
@@ -288,7 +288,7 @@ func (hs *Manager) Delete(ctx context.Context, id string) error {
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	return hs.drop(s)
+	return hs.drop(ctx, s)
 }
 
 // Issued returns the hooks whose URL was set by an issuer that matches.
@@ -317,7 +317,7 @@ func (hs *Manager) DeleteProject(ctx context.Context, p types.Project) {
 		if s.project != p {
 			continue
 		}
-		if err := hs.drop(s); err != nil { // the next server start retries
+		if err := hs.drop(ctx, s); err != nil { // the next server start retries
 			hs.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "webhook of a deleted project not removed", slog.String("webhook", s.hook().ID), slog.Any("err", err))
 		}
 	}

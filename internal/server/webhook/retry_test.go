@@ -43,7 +43,7 @@ func TestRejectedEventsAreRetried(t *testing.T) {
 		taken := make(map[string]time.Duration)
 		tries := 0
 		start := func() (*Manager, func()) {
-			hs := New(Config{Dir: dir, History: twoEventHistory{}, Log: slog.New(slog.DiscardHandler)})
+			hs := New(Config{Records: Dir(dir), History: twoEventHistory{}, Log: slog.New(slog.DiscardHandler)})
 			hs.open.Transport = statusTransport(func(r *http.Request) int {
 				mu.Lock()
 				defer mu.Unlock()

@@ -50,13 +50,13 @@ func (s *sender) sent() Status {
 	return out
 }
 
-func (s *sender) change(c Change) error {
+func (s *sender) change(ctx context.Context, c Change) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was := s.state.Hook
 	err := c.apply(&s.state.Hook)
 	if err == nil {
-		err = s.write()
+		err = s.write(ctx)
 	}
 	if err != nil {
 		s.state.Hook = was
@@ -113,9 +113,13 @@ func (s *sender) run(ctx context.Context) {
 		if more {
 			continue
 		}
-		s.flush(ctx, 0)
+		var due <-chan time.Time
+		if s.flush(ctx, saveInterval) {
+			due = time.After(saveInterval)
+		}
 		select {
 		case <-s.changed:
+		case <-due:
 		case <-ctx.Done():
 		}
 	}
@@ -130,16 +134,17 @@ func (s *sender) wake() {
 	}
 }
 
-// flush saves unsaved changes if the last save is at least age ago.
-func (s *sender) flush(ctx context.Context, age time.Duration) {
+// flush saves unsaved changes if the last save is at least age ago. It reports whether any remain.
+func (s *sender) flush(ctx context.Context, age time.Duration) (unsaved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.dirty || time.Since(s.saved) < age {
-		return
+		return s.dirty
 	}
-	if err := s.write(); err != nil { // probably a full disk; the next flush retries
+	if err := s.write(ctx); err != nil && ctx.Err() == nil { // probably a full disk; the next flush retries
 		s.hooks.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "webhook progress not saved", slog.Any("err", err))
 	}
+	return s.dirty
 }
 
 const (

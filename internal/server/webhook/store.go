@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -25,52 +26,83 @@ type record struct {
 	Deliveries []Delivery `json:"deliveries,omitempty"`
 }
 
-// Load reads the stored webhooks, and deletes those whose project no longer exists. It skips unreadable files and leaves them in place.
+// Records stores each webhook as a document that is named after its ID. Deleting a missing document is not an error.
+type Records interface {
+	List(ctx context.Context) (map[string][]byte, error)
+	Put(ctx context.Context, id string, content []byte) error
+	Delete(ctx context.Context, id string) error
+}
+
+// Dir is a directory with one file per webhook. It implements Records for a single server.
+type Dir string
+
+func (d Dir) path(id string) string { return filepath.Join(string(d), id+".json") }
+
+// List returns the content of each file, which is nil if the file is unreadable.
+func (d Dir) List(context.Context) (map[string][]byte, error) {
+	names, err := filepath.Glob(d.path("*"))
+	out := make(map[string][]byte, len(names))
+	for _, name := range names {
+		out[strings.TrimSuffix(filepath.Base(name), ".json")], _ = os.ReadFile(name) //nolint:gosec // the server's own directory
+	}
+	return out, err
+}
+
+// Put writes a file.
+func (d Dir) Put(_ context.Context, id string, content []byte) error {
+	if err := os.MkdirAll(string(d), 0o700); err != nil {
+		return err
+	}
+	return durable.Write(d.path(id), content, 0o600)
+}
+
+// Delete deletes a file.
+func (d Dir) Delete(_ context.Context, id string) error {
+	if err := os.Remove(d.path(id)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Load reads the stored webhooks, and deletes those whose project no longer exists. It skips unreadable ones and leaves them in place.
 func (hs *Manager) Load(ctx context.Context, exists func(context.Context, types.Project) error) error {
-	if hs.cfg.Dir == "" {
+	if hs.cfg.Records == nil {
 		return nil
 	}
-	names, err := filepath.Glob(filepath.Join(hs.cfg.Dir, "*.json"))
+	all, err := hs.cfg.Records.List(ctx)
 	if err != nil {
 		return fmt.Errorf("find webhooks: %w", err)
 	}
-	for _, name := range names {
+	for id, text := range all {
 		var r record
-		text, err := os.ReadFile(name) //nolint:gosec // the server's own directory
-		if err == nil {
-			err = json.Unmarshal(text, &r)
-		}
-		s := newSender(hs, r)
-		if err != nil || s.path() != name {
-			hs.cfg.Log.LogAttrs(ctx, slog.LevelError, "webhook file is unreadable; the webhook is disabled", slog.String("path", name), slog.Any("err", err))
+		if err := json.Unmarshal(text, &r); err != nil || r.ID != id {
+			hs.cfg.Log.LogAttrs(ctx, slog.LevelError, "stored webhook is unreadable; the webhook is disabled", slog.String("webhook", id), slog.Any("err", err))
 			continue
 		}
-		if errors.Is(exists(ctx, s.state.Project), errdefs.ErrNotFound) {
-			if err := os.Remove(name); err != nil {
+		if errors.Is(exists(ctx, r.Project), errdefs.ErrNotFound) {
+			if err := hs.cfg.Records.Delete(ctx, id); err != nil {
 				return fmt.Errorf("remove a webhook of a deleted project: %w", err)
 			}
 			continue
 		}
-		hs.all[s.state.ID] = s
+		hs.all[id] = newSender(hs, r)
 	}
 	hs.listen()
 	return nil
 }
 
-func (s *sender) path() string { return filepath.Join(s.hooks.cfg.Dir, s.state.ID+".json") }
-
-// saveInterval is how far a webhook's file may lag. After a crash, the events from that period are sent again.
+// saveInterval is how far a webhook's record may lag. After a crash, the events from that period are sent again.
 const saveInterval = 2 * time.Second
 
-// save writes the webhook's file.
-func (s *sender) save() error {
+// save stores the webhook.
+func (s *sender) save(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.write()
+	return s.write(ctx)
 }
 
 // write requires mu.
-func (s *sender) write() error {
+func (s *sender) write(ctx context.Context) error {
 	if s.gone {
 		return nil
 	}
@@ -78,21 +110,18 @@ func (s *sender) write() error {
 	if err != nil {
 		return fmt.Errorf("encode webhook %s: %w", s.state.ID, err)
 	}
-	if err := os.MkdirAll(s.hooks.cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("save webhook %s: %w", s.state.ID, err)
-	}
-	if err := durable.Write(s.path(), text, 0o600); err != nil {
+	if err := s.hooks.cfg.Records.Put(ctx, s.state.ID, text); err != nil {
 		return fmt.Errorf("save webhook %s: %w", s.state.ID, err)
 	}
 	s.saved, s.dirty = time.Now(), false
 	return nil
 }
 
-// drop stops a webhook and deletes its file. It requires the manager's mu.
-func (hs *Manager) drop(s *sender) error {
+// drop stops a webhook and deletes its record. It requires the manager's mu.
+func (hs *Manager) drop(ctx context.Context, s *sender) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := os.Remove(s.path()); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := hs.cfg.Records.Delete(ctx, s.state.ID); err != nil {
 		return fmt.Errorf("remove webhook %s: %w", s.state.ID, err)
 	}
 	s.gone = true

@@ -105,7 +105,7 @@ func (r *receiver) next(t *testing.T) (client.Event, *http.Request, []byte) {
 // start returns a running manager for a history, and a function that stops it.
 func start(t *testing.T, dir string, p *memoryHistory, allowed ...string) (*webhook.Manager, cluster.History, func()) {
 	t.Helper()
-	hs := webhook.New(webhook.Config{Dir: dir, History: p, Outbound: safedial.Rules{Allowed: allowed}, Log: slog.New(slog.DiscardHandler)})
+	hs := webhook.New(webhook.Config{Records: webhook.Dir(dir), History: p, Outbound: safedial.Rules{Allowed: allowed}, Log: slog.New(slog.DiscardHandler)})
 	if err := hs.Load(t.Context(), func(context.Context, types.Project) error { return nil }); err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func Routes(s *server.Server, a Audit) []httpio.Route {
 		vmRoutes(s), vmAccessRoutes(s), orphanRoutes(s), imageRoutes(s), workshopRoutes(s),
 		eventRoutes(s), webhookRoutes(s),
 		projectRoutes(s), keyRoutes(s), userRoutes(s), sessionRoutes(s), accountRoutes(s), auditRoutes(a),
-		nodeRoutes(s), proxyRoutes(s), schedulerRoutes(s), memberRoutes(s), certificateRoutes(s), backupRoutes(s),
+		serverRoutes(s), nodeRoutes(s), proxyRoutes(s), schedulerRoutes(s), memberRoutes(s), certificateRoutes(s), backupRoutes(s),
 	)
 }
 

@@ -52,6 +52,10 @@ type Convert func(ctx context.Context, from, format, to string, maxBytes int64) 
 // Debian builds a disk from the packages of a Debian suite in an empty directory. It calls report with the progress, from 0 to 1.
 type Debian func(ctx context.Context, suite, dir string, report func(done float64)) (disk string, err error)
 
+// Replicate returns once a majority of the servers has a copy of a file. They retain it until release is called, and then while a record
+// names its digest.
+type Replicate func(ctx context.Context, digest, path string) (release func(), err error)
+
 // Config holds the dependencies of the image manager. Records is nil on a node, which then manages no images.
 type Config struct {
 	Records Records
@@ -63,6 +67,8 @@ type Config struct {
 	Convert  Convert
 	// Debian is nil if this server cannot build images from packages.
 	Debian Debian
+	// Replicate is nil on a single server.
+	Replicate Replicate
 }
 
 // Manager manages the disk images of a cluster. It is safe for concurrent use.
@@ -179,6 +185,12 @@ func (im *Manager) importFile(ctx context.Context, out *types.DiskImage, path st
 	defer drop()
 	if err == nil {
 		err = describe(ctx, plain, out)
+	}
+	if err == nil && im.cfg.Replicate != nil {
+		var release func()
+		if release, err = im.cfg.Replicate(ctx, out.Digest, plain); err == nil {
+			defer release()
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("image %s: %w", out.Name, err)

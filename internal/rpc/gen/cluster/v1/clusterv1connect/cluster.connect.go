@@ -24,6 +24,8 @@ const _ = connect.IsAtLeastVersion1_13_0
 const (
 	// JoinServiceName is the fully-qualified name of the JoinService service.
 	JoinServiceName = "cluster.v1.JoinService"
+	// ServerServiceName is the fully-qualified name of the ServerService service.
+	ServerServiceName = "cluster.v1.ServerService"
 	// MemberServiceName is the fully-qualified name of the MemberService service.
 	MemberServiceName = "cluster.v1.MemberService"
 )
@@ -42,6 +44,9 @@ const (
 	JoinServiceReadmitProcedure = "/cluster.v1.JoinService/Readmit"
 	// JoinServiceInviteProcedure is the fully-qualified name of the JoinService's Invite RPC.
 	JoinServiceInviteProcedure = "/cluster.v1.JoinService/Invite"
+	// ServerServiceJoinServerProcedure is the fully-qualified name of the ServerService's JoinServer
+	// RPC.
+	ServerServiceJoinServerProcedure = "/cluster.v1.ServerService/JoinServer"
 	// MemberServiceRenewProcedure is the fully-qualified name of the MemberService's Renew RPC.
 	MemberServiceRenewProcedure = "/cluster.v1.MemberService/Renew"
 	// MemberServiceCheckCertificateProcedure is the fully-qualified name of the MemberService's
@@ -199,6 +204,84 @@ func (UnimplementedJoinServiceHandler) Readmit(context.Context, *v1.ReadmitReque
 
 func (UnimplementedJoinServiceHandler) Invite(context.Context, *v1.InviteRequest) (*v1.InviteResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("cluster.v1.JoinService.Invite is not implemented"))
+}
+
+// ServerServiceClient is a client for the cluster.v1.ServerService service.
+type ServerServiceClient interface {
+	// JoinServer adds a host to the replicated store as a learner, and returns the cluster's secrets. UNAVAILABLE means that the host must
+	// retry: the first server restarts once to replicate its store, and servers join one at a time.
+	JoinServer(context.Context, *v1.JoinServerRequest) (*v1.JoinServerResponse, error)
+}
+
+// NewServerServiceClient constructs a client for the cluster.v1.ServerService service. By default,
+// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
+// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
+// or connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewServerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ServerServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	serverServiceMethods := v1.File_cluster_v1_cluster_proto.Services().ByName("ServerService").Methods()
+	return &serverServiceClient{
+		joinServer: connect.NewClient[v1.JoinServerRequest, v1.JoinServerResponse](
+			httpClient,
+			baseURL+ServerServiceJoinServerProcedure,
+			connect.WithSchema(serverServiceMethods.ByName("JoinServer")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// serverServiceClient implements ServerServiceClient.
+type serverServiceClient struct {
+	joinServer *connect.Client[v1.JoinServerRequest, v1.JoinServerResponse]
+}
+
+// JoinServer calls cluster.v1.ServerService.JoinServer.
+func (c *serverServiceClient) JoinServer(ctx context.Context, req *v1.JoinServerRequest) (*v1.JoinServerResponse, error) {
+	response, err := c.joinServer.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ServerServiceHandler is an implementation of the cluster.v1.ServerService service.
+type ServerServiceHandler interface {
+	// JoinServer adds a host to the replicated store as a learner, and returns the cluster's secrets. UNAVAILABLE means that the host must
+	// retry: the first server restarts once to replicate its store, and servers join one at a time.
+	JoinServer(context.Context, *v1.JoinServerRequest) (*v1.JoinServerResponse, error)
+}
+
+// NewServerServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewServerServiceHandler(svc ServerServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	serverServiceMethods := v1.File_cluster_v1_cluster_proto.Services().ByName("ServerService").Methods()
+	serverServiceJoinServerHandler := connect.NewUnaryHandlerSimple(
+		ServerServiceJoinServerProcedure,
+		svc.JoinServer,
+		connect.WithSchema(serverServiceMethods.ByName("JoinServer")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/cluster.v1.ServerService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case ServerServiceJoinServerProcedure:
+			serverServiceJoinServerHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedServerServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedServerServiceHandler struct{}
+
+func (UnimplementedServerServiceHandler) JoinServer(context.Context, *v1.JoinServerRequest) (*v1.JoinServerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("cluster.v1.ServerService.JoinServer is not implemented"))
 }
 
 // MemberServiceClient is a client for the cluster.v1.MemberService service.

@@ -1,0 +1,199 @@
+package audit
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
+)
+
+const (
+	// commitTimeout limits how long a request waits for its audit record to be replicated.
+	commitTimeout = 5 * time.Second
+	// trySaveTimeout limits the periodic write of the head.
+	trySaveTimeout = 250 * time.Millisecond
+)
+
+// ErrGap means that lines do not continue this server's copy of the log.
+var ErrGap = errors.New("the audit log lacks earlier lines")
+
+// End is the end of the hash chain: the number and the hash of the last line.
+type End struct {
+	Line int64  `json:"line"`
+	Hash string `json:"hash"`
+}
+
+// End returns the end of this server's copy.
+func (l *Log) End() End {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return End{l.at.line, l.at.hash}
+}
+
+// Queued returns a channel that receives a value when records may be queued.
+func (l *Log) Queued() <-chan struct{} { return l.queue.filled }
+
+// Lead sets the function that replicates and applies the queued records, until stop is called.
+func (l *Log) Lead(commit func(context.Context) error) (stop func()) {
+	l.commit.Store(&commit)
+	return func() { l.commit.CompareAndSwap(&commit, nil) }
+}
+
+// Commit waits until a majority of the servers has the queued records. It does nothing on a single server. After a failure the records stay
+// queued.
+func (l *Log) Commit(ctx context.Context) {
+	if commit := l.commit.Load(); commit != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
+		defer cancel()
+		_ = (*commit)(ctx)
+	}
+}
+
+// Chain calls publish with the lines of the oldest queued records, which continue after an end and have about limit bytes at most. There
+// may be none. If publish succeeds, Chain removes the records from the queue and reports whether more are queued.
+func (l *Log) Chain(after End, limit int, publish func(lines []byte, end End) error) (more bool, err error) {
+	l.draining.Lock()
+	defer l.draining.Unlock()
+	var text []byte
+	at, n := position{after.Line, after.Hash}, 0
+	for _, r := range l.queue.peek(maxBatch) {
+		if text, at, err = appendLine(text, at, r); err != nil {
+			return false, err
+		}
+		if n++; len(text) >= limit {
+			break
+		}
+	}
+	if err := publish(text, End{at.line, at.hash}); err != nil || n == 0 {
+		return false, err
+	}
+	l.queue.drop(n)
+	l.out.send(text)
+	return l.queue.size() > 0, nil
+}
+
+// HandOver calls send with the oldest queued records of a server that is not the leader. If send succeeds, it removes them from the queue.
+func (l *Log) HandOver(send func([]Record) error) error {
+	l.draining.Lock()
+	defer l.draining.Unlock()
+	records := l.queue.peek(maxBatch)
+	err := send(records)
+	if err == nil {
+		l.queue.drop(len(records))
+	}
+	return err
+}
+
+// Apply appends the lines that Chain produced on the leader. It skips those that it has already. Errors: ErrGap.
+func (l *Log) Apply(ctx context.Context, lines []byte) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var text []byte
+	at := l.at
+	for line := range bytes.Lines(lines) {
+		p, ok := parse(bytes.TrimSuffix(line, []byte{'\n'}))
+		switch {
+		case !ok || p.line > at.line+1:
+			return ErrGap
+		case p.line > at.line:
+			text, at = append(text, line...), p.position
+		}
+	}
+	if len(text) == 0 {
+		return nil
+	}
+	if err := l.prepareFile(ctx); err != nil {
+		return err
+	}
+	if err := l.append(text); err != nil {
+		return fmt.Errorf("write audit records: %w", err)
+	}
+	l.at = at
+	return nil
+}
+
+// Sync flushes the applied lines to disk.
+func (l *Log) Sync(ctx context.Context) error { return l.do(ctx, l.sync) }
+
+// trySave is save for a replicated log. It gives up quickly, because an election drops the write and Apply waits for mu. The next call repeats it.
+func (l *Log) trySave(ctx context.Context) error {
+	if err := l.sync(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, trySaveTimeout)
+	defer cancel()
+	_ = l.save(ctx)
+	return nil
+}
+
+// Copy is a consistent copy of a log. Each file has at least Sizes bytes, and the rest does not belong to the copy.
+type Copy struct {
+	Head  types.AuditHead
+	Files []*os.File
+	Sizes []int64
+}
+
+// Close closes the files.
+func (c *Copy) Close() {
+	for _, f := range c.Files {
+		_ = f.Close() // opened for reading
+	}
+}
+
+// OpenCopy opens the files of the log, for another server's Replace.
+func (l *Log) OpenCopy() (*Copy, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := &Copy{Head: l.head}
+	c.Head.Line, c.Head.Hash, c.Head.Closed = l.at.line, l.at.hash, false
+	for _, file := range l.head.Files {
+		f, err := os.Open(l.path(file))
+		if errors.Is(err, os.ErrNotExist) {
+			continue // Verify reports it
+		}
+		var info os.FileInfo
+		if err == nil {
+			c.Files = append(c.Files, f)
+			info, err = f.Stat()
+		}
+		if err != nil {
+			c.Close()
+			return nil, fmt.Errorf("copy the audit log: %w", err)
+		}
+		c.Sizes = append(c.Sizes, info.Size())
+	}
+	return c, nil
+}
+
+// Replace replaces the log with a Copy whose files are in dir, which must be on the same file system. It moves them.
+func (l *Log) Replace(ctx context.Context, head types.AuditHead, dir string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := os.MkdirAll(l.cfg.Dir, 0o700); err != nil {
+		return fmt.Errorf("create the audit log directory: %w", err)
+	}
+	replaced := make(map[string]bool)
+	for _, f := range head.Files {
+		path := l.path(f)
+		if err := durable.Move(filepath.Join(dir, filepath.Base(path)), path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("replace the audit log: %w", err)
+		}
+		replaced[path] = true
+	}
+	if err := l.cfg.Heads.PutAuditHead(ctx, head); err != nil {
+		return fmt.Errorf("store the head of the audit log: %w", err)
+	}
+	for _, f := range l.head.Files {
+		if !replaced[l.path(f)] {
+			_ = os.Remove(l.path(f)) // an unlisted file is never read
+		}
+	}
+	l.torn = -1
+	return l.resume(ctx, head)
+}

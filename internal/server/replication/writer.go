@@ -1,0 +1,262 @@
+package replication
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/audit"
+	"github.com/cloister-dev/cloister/internal/server/history"
+	"github.com/cloister-dev/cloister/internal/server/store"
+)
+
+const (
+	// partBytes is the size at which the events, or the audit lines, of an entry are complete. Both may exceed it by one request.
+	partBytes = store.MaxLogEntry / 6
+	// maxUsageItems limits the samples and the runs in one request, to about partBytes.
+	maxUsageItems = 500
+	// maxQueued limits the waiting requests. Further callers block.
+	maxQueued = 4096
+	// maxRetained is the size of the log beyond which entries are trimmed although a minority of the servers has not applied them.
+	maxRetained = 64 << 20
+	// auditRetry is the delay after the queued audit records could not be committed.
+	auditRetry = time.Second
+)
+
+// writeLog is the leader's access to the log.
+type writeLog interface {
+	AppendLog(ctx context.Context, e store.LogEntry) error
+	LastLogEntry(ctx context.Context) (store.LogEntry, error)
+	TrimLog(ctx context.Context, before int64) error
+}
+
+// Writer appends to the log during one term.
+type Writer struct {
+	log      writeLog
+	follower *Follower
+	requests chan *request
+	stopped  chan struct{}
+	// tail belongs to Run.
+	tail tail
+
+	mu       sync.Mutex
+	position int64
+	// sizes are those of the newest entries, ending with the one at position. trimmed is the position of the oldest entry in the store.
+	sizes   []int
+	trimmed int64
+}
+
+// request is the content that one caller waits for. An empty request waits for the queued audit records.
+type request struct {
+	events []json.RawMessage
+	usage  types.UsageBatch
+	size   int
+	// position and err are set before done is closed.
+	position int64
+	err      error
+	done     chan struct{}
+}
+
+// NewWriter returns the Writer of a new leader, once the server's Follower has applied the whole log.
+func NewWriter(ctx context.Context, log writeLog, f *Follower) (*Writer, error) {
+	last, err := log.LastLogEntry(ctx)
+	if err != nil {
+		return nil, err
+	}
+	e, err := decode(last)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.Await(ctx, last.Position); err != nil {
+		return nil, fmt.Errorf("catch up with the replication log: %w", err)
+	}
+	return &Writer{log: log, follower: f, requests: make(chan *request, maxQueued), stopped: make(chan struct{}), tail: e.tail, position: last.Position}, nil
+}
+
+// Position returns the position of the last entry.
+func (w *Writer) Position() int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.position
+}
+
+// Append returns once a majority of the servers has the events, and this server's history returns them.
+func (w *Writer) Append(ctx context.Context, events []history.Event) error {
+	events, err := w.follower.cfg.History.Prepare(ctx, events)
+	if err != nil || len(events) == 0 {
+		return err
+	}
+	all := []*request{{}}
+	for i := range events {
+		text, err := json.Marshal(&events[i])
+		if err == nil && len(text) > partBytes {
+			events[i].Metadata = nil
+			text, err = json.Marshal(&events[i])
+		}
+		if err != nil {
+			return fmt.Errorf("encode event %s: %w", events[i].Type, err)
+		}
+		if all[len(all)-1].size+len(text) > partBytes {
+			all = append(all, &request{})
+		}
+		r := all[len(all)-1]
+		r.events, r.size = append(r.events, text), r.size+len(text)
+	}
+	return w.submit(ctx, all...)
+}
+
+// AddUsage is Append for usage. A batch with more than 500 samples or runs is not atomic.
+func (w *Writer) AddUsage(ctx context.Context, batch types.UsageBatch) error {
+	var all []*request
+	for usage, runs := batch.Usage, batch.Runs; len(usage)+len(runs) > 0; {
+		n, m := min(len(usage), maxUsageItems), min(len(runs), maxUsageItems)
+		all = append(all, &request{usage: types.UsageBatch{Usage: usage[:n], Runs: runs[:m]}, size: partBytes})
+		usage, runs = usage[n:], runs[m:]
+	}
+	return w.submit(ctx, all...)
+}
+
+// Flush is Append for the queued audit records.
+func (w *Writer) Flush(ctx context.Context) error { return w.submit(ctx, &request{}) }
+
+func (w *Writer) submit(ctx context.Context, all ...*request) error {
+	for _, r := range all {
+		r.done = make(chan struct{})
+		select {
+		case w.requests <- r:
+		case <-w.stopped:
+			return store.ErrDeposed
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	position := int64(0)
+	for _, r := range all {
+		select {
+		case <-r.done:
+		case <-w.stopped:
+			return store.ErrDeposed
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if position = r.position; r.err != nil {
+			return r.err
+		}
+	}
+	return w.follower.Await(ctx, position)
+}
+
+// Run commits the requests and the queued audit records until ctx is done.
+func (w *Writer) Run(ctx context.Context) {
+	log := w.follower.cfg.Audit
+	defer close(w.stopped)
+	defer log.Lead(w.Flush)()
+	var again <-chan time.Time
+	for batch := []*request(nil); ; batch = nil {
+		select {
+		case <-ctx.Done():
+			return
+		case r := <-w.requests:
+			batch = append(batch, r)
+		case <-log.Queued():
+		case <-again:
+		}
+		batch = w.gather(batch)
+		err := w.commit(ctx, batch)
+		if again = nil; err != nil && ctx.Err() == nil {
+			w.follower.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "events or audit records not replicated", slog.Any("err", err))
+			again = time.After(auditRetry)
+		}
+		for _, r := range batch {
+			r.position, r.err = w.Position(), err
+			close(r.done)
+		}
+	}
+}
+
+// gather adds waiting requests to a batch until it fills an entry.
+func (w *Writer) gather(batch []*request) []*request {
+	size := 0
+	for _, r := range batch {
+		size += r.size
+	}
+	for size < partBytes && len(w.requests) > 0 {
+		r := <-w.requests
+		batch, size = append(batch, r), size+r.size
+	}
+	return batch
+}
+
+// commit appends one entry with the batch, and as many as the queued audit records need.
+func (w *Writer) commit(ctx context.Context, batch []*request) error {
+	var e entry
+	for _, r := range batch {
+		e.Events = append(e.Events, r.events...)
+		e.Usage.Usage, e.Usage.Runs = append(e.Usage.Usage, r.usage.Usage...), append(e.Usage.Runs, r.usage.Runs...)
+	}
+	for more := true; more; e = (entry{}) {
+		var err error
+		more, err = w.follower.cfg.Audit.Chain(w.tail.AuditEnd, partBytes, func(lines []byte, end audit.End) error {
+			e.Audit, e.tail = lines, tail{LastEvent: w.tail.LastEvent + int64(len(e.Events)), AuditEnd: end}
+			return w.append(ctx, &e)
+		})
+		if err != nil {
+			return err
+		}
+		more = more && len(w.requests) == 0 // events must not wait for a flood of audit records
+	}
+	return nil
+}
+
+func (w *Writer) append(ctx context.Context, e *entry) error {
+	if len(e.Events)+len(e.Audit)+len(e.Usage.Usage)+len(e.Usage.Runs) == 0 {
+		return nil
+	}
+	data, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("encode a log entry: %w", err)
+	}
+	if err := w.log.AppendLog(ctx, store.LogEntry{Position: w.Position() + 1, Data: data}); errors.Is(err, context.Canceled) {
+		return errdefs.Unavailablef("%v", store.ErrDeposed)
+	} else if err != nil {
+		return err
+	}
+	w.tail = e.tail
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.position++
+	w.sizes = append(w.sizes, len(data))
+	return nil
+}
+
+// Trim deletes the entries that all servers have stored durably. Beyond 64 MiB, it also deletes those that only a majority has.
+func (w *Writer) Trim(ctx context.Context, all, majority int64) error {
+	w.mu.Lock()
+	before, size := all, 0
+	for i, n := range slices.Backward(w.sizes) {
+		if size += n; size > maxRetained {
+			before = max(all, min(majority, w.position-int64(len(w.sizes)-1-i)))
+			break
+		}
+	}
+	before = min(before, w.position)
+	done := before <= w.trimmed
+	w.mu.Unlock()
+	if done {
+		return nil
+	}
+	if err := w.log.TrimLog(ctx, before); err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.trimmed, w.sizes = before, slices.Clone(w.sizes[max(0, len(w.sizes)-int(w.position-before)-1):])
+	return nil
+}
