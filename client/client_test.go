@@ -35,7 +35,7 @@ func TestSandboxes(t *testing.T) {
 	_, c := newClient(t)
 	ctx := t.Context()
 	box, err := c.CreateSandbox(ctx, client.CreateSandboxRequest{Metadata: map[string]string{"a b": "c&d=e"}, TimeoutSeconds: 60})
-	if err != nil || box.State != "running" || len(box.AccessToken) != 64 || box.Template != "base" {
+	if err != nil || box.State != "running" || box.AccessToken == "" || box.Template != "base" {
 		t.Fatalf("%+v, %v", box, err)
 	}
 	if got, err := c.GetSandbox(ctx, box.ID); err != nil || got.AccessToken != box.AccessToken {

@@ -17,6 +17,8 @@ import (
 type agentAuth struct {
 	// token replaces X-Access-Token, and signature replaces that of a signed URL. Empty means no replacement.
 	token, signature string
+	// signer is the holder of the token that signed the URL, if the signature was verified for this exchange.
+	signer types.Holder
 }
 
 // noToken replaces a token or a signature that the proxy has not verified. The agent rejects it.
@@ -28,7 +30,7 @@ func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client n
 	switch {
 	case r.Agent == "":
 		return agentAuth{}, nil
-	case v.token != "" && r.Access.Matches(v.token):
+	case v.valid:
 		return agentAuth{token: r.Agent}, nil
 	case dest.port != GuestAgentPort: // any other token or signature belongs to the application
 		return agentAuth{}, nil
@@ -43,14 +45,14 @@ func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client n
 	}
 	signed := v.signed
 	signed.Of = dest.id
-	if rs.checked.has(signed) {
-		return agentAuth{signature: signed.Sign(r.Agent)}, nil
+	if holder, ok := rs.checked.get(signed); ok {
+		return agentAuth{signature: signed.Sign(r.Agent), signer: holder}, nil
 	}
-	_, err := rs.signatures.SandboxBySignature(ctx, signed)
+	_, holder, err := rs.signatures.SandboxBySignature(ctx, signed)
 	switch {
 	case err == nil:
-		rs.checked.add(signed)
-		return agentAuth{signature: signed.Sign(r.Agent)}, nil
+		rs.checked.add(signed, holder)
+		return agentAuth{signature: signed.Sign(r.Agent), signer: holder}, nil
 	case errors.Is(err, errdefs.ErrNotFound), errors.Is(err, errdefs.ErrInvalid):
 		rs.throttle.missed(client)
 		return agentAuth{signature: noToken}, nil
@@ -61,27 +63,26 @@ func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client n
 // maxChecked limits the number of cached signatures.
 const maxChecked = 4096
 
-// signatureCache caches verified signatures. They stay valid for the sandbox's lifetime, and pages and media players request the same file
-// repeatedly.
+// signatureCache caches verified signatures with their holders. Pages and media players request the same file repeatedly.
 type signatureCache struct {
 	mu  sync.Mutex
-	all map[types.SignedURL]struct{}
+	all map[types.SignedURL]types.Holder
 }
 
-func (c *signatureCache) has(s types.SignedURL) bool {
+func (c *signatureCache) get(s types.SignedURL) (types.Holder, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, ok := c.all[s]
-	return ok
+	h, ok := c.all[s]
+	return h, ok
 }
 
-func (c *signatureCache) add(s types.SignedURL) {
+func (c *signatureCache) add(s types.SignedURL, h types.Holder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.all == nil || len(c.all) >= maxChecked {
-		c.all = make(map[types.SignedURL]struct{})
+		c.all = make(map[types.SignedURL]types.Holder)
 	}
-	c.all[s] = struct{}{}
+	c.all[s] = h
 }
 
 // resigned returns the query with its signature replaced by the agent's.

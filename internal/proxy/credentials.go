@@ -18,25 +18,29 @@ const (
 	headerAccess = "X-Access-Token"
 )
 
-// admit rejects a request to a non-public port unless it has the traffic token. The agent authenticates its own port.
-func admit(t target, r types.Route, f fields) *failure {
+// admit rejects a request to a non-public port unless it has the traffic token, whose holder it returns. The agent authenticates its own port.
+func admit(t target, r types.Route, f fields) (types.Holder, *failure) {
 	if t.port == GuestAgentPort || r.Traffic == "" {
-		return nil
+		return "", nil
 	}
 	token := f.Get(headerTraffic)
+	holder, valid := r.Traffic.Verify(token)
 	switch {
 	case token == "":
-		return denied(t, "The sandbox's ports are closed to the public: send its traffic access token as "+headerTraffic)
-	case !r.Traffic.Matches(token):
-		return denied(t, "The value of "+headerTraffic+" is not the traffic access token of this sandbox")
+		return "", denied(t, "The sandbox's ports are closed to the public: send its traffic access token as "+headerTraffic)
+	case !valid:
+		return "", denied(t, "The value of "+headerTraffic+" is not the traffic access token of this sandbox")
 	}
-	return nil
+	return holder, nil
 }
 
 // credentials are what a request presents for the guest agent. The proxy checks them to resume a sandbox or to exchange tokens. Otherwise
 // the agent authorizes the request.
 type credentials struct {
-	token  string
+	token string
+	// valid means that token is an access token of the sandbox, and holder is who it is bound to.
+	valid  bool
+	holder types.Holder
 	signed types.SignedURL
 }
 
@@ -46,6 +50,9 @@ func credentialsOf(t target, r types.Route, h head) credentials {
 		return credentials{}
 	}
 	v := credentials{token: h.fields.Get(headerAccess), signed: t.signed}
+	if v.token != "" {
+		v.holder, v.valid = r.Access.Verify(v.token)
+	}
 	if t.port == GuestAgentPort && t.form != formSignature && v.token == "" && t.path == "/files" {
 		if signed, err := signedOf(h); err == nil {
 			v.signed = signed
@@ -65,7 +72,7 @@ func (w *waits) mayWake(ctx context.Context, dest destination) *failure {
 		refused.message += ". " + insecureHint
 	}
 	switch {
-	case t.port != GuestAgentPort || dest.route.Access == "" || v.token != "" && dest.route.Access.Matches(v.token):
+	case t.port != GuestAgentPort || dest.route.Access == "" || v.valid:
 		return nil
 	case v.token != "" || v.signed.Signature == "" || expired(v.signed, time.Now()):
 		return refused
@@ -75,7 +82,7 @@ func (w *waits) mayWake(ctx context.Context, dest destination) *failure {
 		return refused
 	}
 	v.signed.Of = t.id
-	id, err := w.signatures.SandboxBySignature(ctx, v.signed)
+	id, _, err := w.signatures.SandboxBySignature(ctx, v.signed)
 	switch {
 	case err == nil && id == t.id:
 		return nil

@@ -30,6 +30,7 @@ var errShutdown = errors.New("the proxy is shutting down")
 type forwarder struct {
 	guests       *guests
 	waits        *waits
+	holders      *holders
 	router       router
 	metrics      *metrics
 	maxResumeAge time.Duration
@@ -44,6 +45,7 @@ func newForwarder(cfg Config, m *metrics) *forwarder {
 	return &forwarder{
 		guests:       g,
 		waits:        &waits{router: cfg.Router, guests: g, signatures: cfg.Signatures, timeout: cfg.WaitTimeout, metrics: m},
+		holders:      &holders{server: cfg.Signatures, guests: g, every: recheckEvery, verdicts: make(map[types.Holder]verdict)},
 		router:       cfg.Router,
 		maxResumeAge: maxResumeAge,
 		metrics:      m,
@@ -209,6 +211,8 @@ func (f *forwarder) diagnose(ctx context.Context, dest destination, u failedAtte
 	switch {
 	case errors.Is(u.cut, errShutdown):
 		return shuttingDown(t, err)
+	case errors.Is(u.cut, errRevoked):
+		return tokenRevoked(t)
 	case errors.Is(u.cut, errSandboxEnded):
 		return f.sandboxEnded(ctx, dest, err)
 	case errors.As(err, &dial) && (errors.Is(err, errdefs.ErrNotFound) || errors.Is(err, errdefs.ErrConflict)):

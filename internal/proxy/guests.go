@@ -73,7 +73,7 @@ type openRequest interface {
 type guest struct {
 	route types.Route // the newest route that a request has used
 	conns
-	open map[openRequest]struct{}
+	open map[openRequest]tokenHolders
 	// joined is when a request last started or finished.
 	joined time.Time
 }
@@ -117,13 +117,13 @@ func (g *guests) putLocked(dest destination, r openRequest, now time.Time) (conn
 	var stale []conns
 	switch {
 	case gu == nil:
-		gu = &guest{route: dest.route, conns: g.newConns(dest.route, &activityClock{}), open: make(map[openRequest]struct{})}
+		gu = &guest{route: dest.route, conns: g.newConns(dest.route, &activityClock{}), open: make(map[openRequest]tokenHolders)}
 		g.byID[dest.id] = gu
 	case gu.route.Generation < dest.route.Generation:
 		stale = append(stale, gu.conns)
 		gu.route, gu.conns = dest.route, g.newConns(dest.route, gu.activity)
 	}
-	gu.open[r] = struct{}{}
+	gu.open[r] = dest.holders
 	gu.joined = now
 	return gu.conns, stale
 }

@@ -1,14 +1,14 @@
 // Package proxy forwards client traffic to sandboxes. It maps a host name, headers or a path to a sandbox, its node and a guest port.
 //
 // The resolver decides where a request goes. It parses the target (target.go), blocks the agent's internal routes (internalroute.go), and
-// checks who may use a port or resume a sandbox (credentials.go). Two data paths then forward the request: net/http (forward.go) and a fast
-// path for HTTP/1.1 (h1server.go and the other h1 files). failure.go has the proxy's own error responses. The proxy makes no lifecycle
-// decisions, stores no records, and trusts neither guests nor clients.
+// checks who may use a port or resume a sandbox (credentials.go, holder.go). Two data paths then forward the request: net/http (forward.go)
+// and a fast path for HTTP/1.1 (h1server.go and the other h1 files). failure.go has the proxy's own error responses. The proxy makes no
+// lifecycle decisions, stores no records, and trusts neither guests nor clients.
 //
 // A request waits for a sandbox that is about to run (wait.go). If the sandbox pauses or moves during a request, the request is retried
 // when that is safe (retry.go).
 //
-// Everything is safe for concurrent use. guests.mu, exchange.mu, pool.mu, watch.mu and transit.mu are leaf locks, and none is held during
+// Everything is safe for concurrent use. guests.mu, holders.mu, exchange.mu, pool.mu, watch.mu and transit.mu are leaf locks, and none is held during
 // blocking I/O. Goroutines belong to Serve (the server's, and one per fast-path client), to http.Transport (two per open guest connection)
 // or to the request that started them.
 package proxy
@@ -59,18 +59,21 @@ type dialer interface {
 	DialGuest(ctx context.Context, node types.NodeID, id types.SandboxID, port uint16) (net.Conn, error)
 }
 
-// signatures finds the sandbox whose access token produced a signature.
+// signatures makes the checks of credentials that need a server.
 type signatures interface {
-	// SandboxBySignature returns the sandbox that a signed file URL belongs to, even if the URL has expired. Errors: ErrNotFound if no
-	// running sandbox matches.
-	SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, error)
+	// SandboxBySignature returns the sandbox that a signed file URL belongs to and the holder of the token, even if the URL has expired.
+	// Errors: ErrNotFound if no running sandbox matches.
+	SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, types.Holder, error)
+	// Revoked returns those of the holders that may no longer use their tokens.
+	Revoked(ctx context.Context, holders []types.Holder) ([]types.Holder, error)
 }
 
 // Config configures a Proxy.
 type Config struct {
 	Router router
 	Dialer dialer
-	// Signatures may be nil. File URLs without a sandbox are then rejected, and no signed URL resumes a secure sandbox.
+	// Signatures may be nil. File URLs without a sandbox are then rejected, no signed URL resumes a secure sandbox, and no token
+	// counts as revoked.
 	Signatures signatures
 	// Domain is the parent domain of sandbox host names, as in <port>-<id>.<domain>. Empty accepts any domain. A port in it is ignored.
 	Domain string
@@ -142,7 +145,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	f := newForwarder(cfg, m)
 	return &Proxy{
-		resolver:       &resolver{rules: newRules(cfg.Domain, cfg.PublicHosts), router: cfg.Router, signatures: cfg.Signatures, waits: f.waits, ready: cfg.Ready},
+		resolver:       &resolver{rules: newRules(cfg.Domain, cfg.PublicHosts), router: cfg.Router, signatures: cfg.Signatures, waits: f.waits, holders: f.holders, ready: cfg.Ready},
 		forwarder:      f,
 		metrics:        m,
 		logger:         cfg.Logger,

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -20,6 +21,8 @@ type destination struct {
 	arrived time.Time
 	// credentials are those that the request presents.
 	credentials credentials
+	// holders are those of the request's tokens or signature.
+	holders tokenHolders
 	// tokenless means that the agent requires credentials and the request has none.
 	tokenless bool
 	// agentAuth replaces the request's credentials for the agent.
@@ -36,6 +39,7 @@ type resolver struct {
 	throttle   signatureThrottle
 	checked    signatureCache
 	waits      *waits
+	holders    *holders
 	ready      func() bool
 }
 
@@ -87,46 +91,54 @@ func (rs *resolver) own(t target) *failure {
 
 // find looks up the target's sandbox and waits until it accepts requests.
 func (rs *resolver) find(ctx context.Context, t target, h head) (destination, *failure) {
+	var signer types.Holder
+	var fail *failure
 	if t.form == formSignature {
-		id, fail := rs.bySignature(ctx, t, h.client)
-		if fail != nil {
+		if t.id, signer, fail = rs.bySignature(ctx, t, h.client); fail != nil {
 			return destination{}, fail
 		}
-		t.id = id
 	}
 	route, err := rs.router.Route(ctx, t.id)
 	if err != nil {
 		return destination{}, unrouted(ctx, t, err)
 	}
-	if fail := admit(t, route, h.fields); fail != nil {
+	traffic, fail := admit(t, route, h.fields)
+	if fail != nil {
 		return destination{}, fail
 	}
 	dest := destination{target: t, route: route, arrived: time.Now(), credentials: credentialsOf(t, route, h), tokenless: lacksToken(t, route.Secure, h)}
-	dest, fail := rs.waits.serving(ctx, dest)
-	if fail == nil {
-		dest.agentAuth, fail = rs.agentAuthFor(ctx, dest, h.client)
+	dest.holders = tokenHolders{access: cmp.Or(dest.credentials.holder, signer), traffic: traffic}
+	if fail := rs.holders.admit(ctx, t, dest.holders); fail != nil {
+		return destination{}, fail
 	}
-	return dest, fail
+	if dest, fail = rs.waits.serving(ctx, dest); fail != nil {
+		return dest, fail
+	}
+	if dest.agentAuth, fail = rs.agentAuthFor(ctx, dest, h.client); fail != nil || dest.agentAuth.signer == "" {
+		return dest, fail
+	}
+	dest.holders.access = dest.agentAuth.signer
+	return dest, rs.holders.admit(ctx, t, dest.holders)
 }
 
 func tooManySignatures(port uint16) *failure {
 	return &failure{status: http.StatusTooManyRequests, cause: causeTooMany, port: port, message: "Too many signatures that match no running sandbox. Try again in a second."}
 }
 
-func (rs *resolver) bySignature(ctx context.Context, t target, client netip.Addr) (types.SandboxID, *failure) {
+func (rs *resolver) bySignature(ctx context.Context, t target, client netip.Addr) (types.SandboxID, types.Holder, *failure) {
 	if rs.signatures == nil {
-		return "", badRequest(errdefs.Invalidf("/files without a sandbox: send %s", headerSandboxID))
+		return "", "", badRequest(errdefs.Invalidf("/files without a sandbox: send %s", headerSandboxID))
 	}
 	if !rs.throttle.allow(client) {
-		return "", tooManySignatures(t.port)
+		return "", "", tooManySignatures(t.port)
 	}
-	id, err := rs.signatures.SandboxBySignature(ctx, t.signed)
+	id, holder, err := rs.signatures.SandboxBySignature(ctx, t.signed)
 	if errors.Is(err, errdefs.ErrNotFound) {
 		rs.throttle.missed(client)
-		return "", &failure{status: http.StatusUnauthorized, cause: causeNotFound, port: t.port, message: "The signature matches no running sandbox", err: err}
+		return "", "", &failure{status: http.StatusUnauthorized, cause: causeNotFound, port: t.port, message: "The signature matches no running sandbox", err: err}
 	}
 	if err != nil {
-		return "", unrouted(ctx, t, err)
+		return "", "", unrouted(ctx, t, err)
 	}
-	return id, nil
+	return id, holder, nil
 }

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -57,6 +58,9 @@ type fakeCluster struct {
 	addrs  map[string]string // id:port -> address
 	conns  map[types.SandboxID][]net.Conn
 	signed map[types.SignedURL]types.SandboxID
+	// signer holds the token of every signature. revoked is the one holder that has been revoked.
+	signer, revoked types.Holder
+	holdersErr      error
 
 	routeChanged chan struct{} // closed by the next change of a route
 
@@ -141,16 +145,25 @@ func (w *fakeCluster) DialGuest(ctx context.Context, _ types.NodeID, id types.Sa
 	return conn, nil
 }
 
-func (w *fakeCluster) SandboxBySignature(_ context.Context, s types.SignedURL) (types.SandboxID, error) {
+func (w *fakeCluster) SandboxBySignature(_ context.Context, s types.SignedURL) (types.SandboxID, types.Holder, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	of := s.Of
 	s.Of = ""
 	id, ok := w.signed[s]
 	if !ok || of != "" && of != id {
-		return "", errdefs.NotFoundf("no sandbox made signature %q", s.Signature)
+		return "", "", errdefs.NotFoundf("no sandbox made signature %q", s.Signature)
 	}
-	return id, nil
+	return id, w.signer, nil
+}
+
+func (w *fakeCluster) Revoked(_ context.Context, holders []types.Holder) ([]types.Holder, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.holdersErr != nil {
+		return nil, w.holdersErr
+	}
+	return slices.DeleteFunc(slices.Clone(holders), func(h types.Holder) bool { return h != w.revoked }), nil
 }
 
 func (w *fakeCluster) set(id types.SandboxID, r types.Route) {
@@ -224,6 +237,7 @@ func newRig(tb testing.TB, change func(*Config)) *rig {
 	if r.proxy, err = New(cfg); err != nil {
 		tb.Fatal(err)
 	}
+	r.proxy.forwarder.holders.every = time.Millisecond
 	ln := listen(tb)
 	r.addr = ln.Addr().String()
 	ctx, cancel := context.WithCancel(tb.Context())

@@ -16,7 +16,7 @@ type countingSignatures struct {
 	asked int
 }
 
-func (c *countingSignatures) SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, error) {
+func (c *countingSignatures) SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, types.Holder, error) {
 	c.asked++
 	return c.signatures.SandboxBySignature(ctx, s)
 }
@@ -31,7 +31,7 @@ func testThrottleIsPerClient(t *testing.T) {
 	rs := &resolver{signatures: server}
 	show := func(client, signature string) int {
 		ctx := t.Context()
-		_, fail := rs.bySignature(ctx, target{form: formSignature, signed: types.SignedURL{Path: "f", Operation: "read", Signature: signature}}, addressOf(client))
+		_, _, fail := rs.bySignature(ctx, target{form: formSignature, signed: types.SignedURL{Path: "f", Operation: "read", Signature: signature}}, addressOf(client))
 		if fail == nil {
 			return http.StatusOK
 		}

@@ -70,6 +70,7 @@ func (f *forwarder) enter(ctx context.Context, dest destination, r openRequest) 
 		}
 		route, err := f.router.Route(ctx, dest.id)
 		if err != nil || !awaited(route) {
+			f.holders.watch(dest.holders)
 			return dest, c, nil // for any other state, the node's response decides
 		}
 		f.guests.leave(dest.id, r)

@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
+	"github.com/cloister-dev/cloister/internal/server/iam/holders"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
 	"github.com/cloister-dev/cloister/internal/server/membership"
@@ -204,7 +205,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check)); err != nil {
 		return nil, err
 	}
-	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies})
+	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users)})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)

@@ -16,6 +16,11 @@ const (
 
 	SecurityLevelCopies = 1
 	SecurityLevelTokens = 2
+
+	// SecurityLevelHolders applies to proxies only. They accept tokens that are bound to a Holder.
+	SecurityLevelHolders = 3
+	// ProxySecurityLevel is the level that this version's proxies report.
+	ProxySecurityLevel = SecurityLevelHolders
 )
 
 // TaintEffect is what a taint does to sandboxes that do not tolerate it.

@@ -186,16 +186,34 @@ func (t *Table) Wake(ctx context.Context, id types.SandboxID) (types.Route, erro
 	return r, nil
 }
 
-// SandboxBySignature returns the sandbox that a signed file URL belongs to. s.Of, if set, restricts the search. Errors: ErrNotFound,
-// ErrInvalid, ErrExhausted, ErrUnavailable.
-func (t *Table) SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, error) {
+// SandboxBySignature returns the sandbox and the holder that a signed file URL belongs to. s.Of, if set, restricts the search. Errors:
+// ErrNotFound, ErrInvalid, ErrExhausted, ErrUnavailable.
+func (t *Table) SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, types.Holder, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.CallTimeout)
 	defer cancel()
 	resp, err := t.server.Sign(ctx, &proxyv1.SignRequest{
 		Path: s.Path, Operation: s.Operation, User: s.User, Signature: s.Signature, Expiration: s.Expiration, Id: string(s.Of),
 	})
 	if err != nil {
-		return "", fmt.Errorf("find sandbox by signature: %w", fromServer(ctx, err))
+		return "", "", fmt.Errorf("find sandbox by signature: %w", fromServer(ctx, err))
 	}
-	return types.ParseSandboxID(resp.GetId())
+	id, err := types.ParseSandboxID(resp.GetId())
+	return id, types.Holder(resp.GetHolder()), err
+}
+
+// Revoked returns those of the holders that may no longer use their tokens. Errors: ErrUnavailable.
+func (t *Table) Revoked(ctx context.Context, holders []types.Holder) ([]types.Holder, error) {
+	req := &proxyv1.CheckHoldersRequest{}
+	for _, h := range holders {
+		req.Holders = append(req.Holders, string(h))
+	}
+	resp, err := t.server.CheckHolders(ctx, req)
+	if err != nil {
+		return nil, fmt.Errorf("check token holders: %w", fromServer(ctx, err))
+	}
+	var revoked []types.Holder
+	for _, h := range resp.GetRevoked() {
+		revoked = append(revoked, types.Holder(h))
+	}
+	return revoked, nil
 }

@@ -111,7 +111,7 @@ func (t *Table) self() *proxyv1.Proxy {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return &proxyv1.Proxy{
-		Rights:  types.SecurityLevel,
+		Rights:  types.ProxySecurityLevel,
 		Version: s.Version, Address: s.Address, StartedAt: timestamppb.New(s.Started), Connections: int32(min(s.Connections, 1<<30)), //nolint:gosec // bounded
 		Requests: int32(min(s.Requests, 1<<30)), Table: t.name, TableVersion: t.version, //nolint:gosec // bounded
 	}

@@ -23,6 +23,7 @@ type server interface {
 	Lookup(ctx context.Context, req *proxyv1.LookupRequest) (*proxyv1.LookupResponse, error)
 	Wake(ctx context.Context, req *proxyv1.WakeRequest) (*proxyv1.WakeResponse, error)
 	Sign(ctx context.Context, req *proxyv1.SignRequest) (*proxyv1.SignResponse, error)
+	CheckHolders(ctx context.Context, req *proxyv1.CheckHoldersRequest) (*proxyv1.CheckHoldersResponse, error)
 	Report(ctx context.Context, req *proxyv1.ReportRequest) (*proxyv1.ReportResponse, error)
 }
 

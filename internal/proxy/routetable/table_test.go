@@ -97,6 +97,10 @@ func (s *server) Wake(_ context.Context, req *proxyv1.WakeRequest) (*proxyv1.Wak
 	return &proxyv1.WakeResponse{Route: &proxyv1.Route{Id: req.GetId(), State: running, Generation: 9}}, nil
 }
 
+func (s *server) CheckHolders(_ context.Context, req *proxyv1.CheckHoldersRequest) (*proxyv1.CheckHoldersResponse, error) {
+	return &proxyv1.CheckHoldersResponse{Revoked: req.GetHolders()[1:]}, nil
+}
+
 func (s *server) Sign(_ context.Context, req *proxyv1.SignRequest) (*proxyv1.SignResponse, error) {
 	if req.GetPath() != "/f" || req.GetOperation() != "read" || req.GetUser() != "u" || req.GetSignature() != "v1_x" || req.GetExpiration() != "7" {
 		return nil, connect.NewError(connect.CodeNotFound, errors.New("nobody signed that"))
@@ -336,11 +340,14 @@ func TestCallsRetryAfterLinkFailure(t *testing.T) {
 func TestSignature(t *testing.T) {
 	r := newRig(t, nil)
 	s := types.SignedURL{Path: "/f", Operation: "read", User: "u", Signature: "v1_x", Expiration: "7"}
-	if id, err := r.table.SandboxBySignature(t.Context(), s); id != "i1" || err != nil {
+	if got, err := r.table.Revoked(t.Context(), []types.Holder{"a", "b"}); len(got) != 1 || got[0] != "b" || err != nil {
+		t.Errorf("revoked holders: %v, %v", got, err)
+	}
+	if id, _, err := r.table.SandboxBySignature(t.Context(), s); id != "i1" || err != nil {
 		t.Errorf("%s, %v", id, err)
 	}
 	s.Path = "/g"
-	if _, err := r.table.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
+	if _, _, err := r.table.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("%v", err)
 	}
 }

@@ -99,7 +99,7 @@ func TestPortsClosed(t *testing.T) {
 	type answer struct{ SandboxID, TrafficAccessToken string }
 	made := decode[answer](t, c.do("POST", "/v2/sandboxes", `{"templateID":"base","network":{"allowPublicTraffic":false,`+
 		`"maskRequestHost":"localhost:${PORT}","httpsPorts":[8443,443]}}`))
-	if len(made.TrafficAccessToken) != 64 {
+	if len(made.TrafficAccessToken) < 64 {
 		t.Fatalf("%+v", made)
 	}
 	const network = `"network":{"allowPublicTraffic":false,"maskRequestHost":"localhost:${PORT}","httpsPorts":[443,8443]}`
@@ -114,7 +114,7 @@ func TestPortsClosed(t *testing.T) {
 	}
 	forks := decode[[]struct{ Sandbox answer }](t, c.do("POST", "/sandboxes/"+made.SandboxID+"/fork", ""))
 	fork := forks[0].Sandbox
-	if len(fork.TrafficAccessToken) != 64 || fork.TrafficAccessToken == made.TrafficAccessToken {
+	if len(fork.TrafficAccessToken) < 64 || fork.TrafficAccessToken == made.TrafficAccessToken {
 		t.Errorf("fork has no traffic token of its own: %+v", fork)
 	}
 	if w := c.do("GET", "/sandboxes/"+fork.SandboxID, ""); !strings.Contains(w.Body.String(), network) {

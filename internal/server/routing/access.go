@@ -15,7 +15,7 @@ func (rt *Router) tokenSecret(box *types.Sandbox) []byte {
 	return rt.clientSecret
 }
 
-// AccessToken returns the token that clients present to a sandbox's guest agent, or "" if none is required.
+// AccessToken returns the unbound token for a sandbox's guest agent, or "" if none is required. Clients get theirs from TokensFor.
 func (rt *Router) AccessToken(box types.Sandbox) string {
 	if !box.Secure {
 		return ""
@@ -31,7 +31,7 @@ func (rt *Router) AgentToken(box types.Sandbox) string {
 	return rt.AccessToken(box)
 }
 
-// TrafficToken returns the token that a sandbox's ports require, or "" if they are open.
+// TrafficToken returns the unbound token that a sandbox's ports require, or "" if they are open.
 func (rt *Router) TrafficToken(box types.Sandbox) string {
 	if !box.Ports.Closed {
 		return ""
@@ -41,7 +41,7 @@ func (rt *Router) TrafficToken(box types.Sandbox) string {
 
 // OutdatedHosts returns the names of the nodes and proxies whose older version gives members broader permissions than this one.
 func (rt *Router) OutdatedHosts() []string {
-	out := append(rt.cluster.Nodes.Outdated(types.SecurityLevel), rt.OutdatedProxies(types.SecurityLevel)...)
+	out := append(rt.cluster.Nodes.Outdated(types.SecurityLevel), rt.OutdatedProxies(types.ProxySecurityLevel)...)
 	slices.Sort(out)
 	return out
 }

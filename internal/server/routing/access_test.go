@@ -29,11 +29,11 @@ func TestClientTokensAreNotDerivable(t *testing.T) {
 		}
 		signed := types.SignedURL{Path: "f", Operation: "read", Of: box.ID}
 		signed.Signature = signed.Sign(c.Routing.AccessToken(box))
-		if id, err := c.Routing.SandboxBySignature(t.Context(), signed); err != nil || id != box.ID {
+		if id, _, err := c.Routing.SandboxBySignature(t.Context(), signed); err != nil || id != box.ID {
 			t.Errorf("lookup by signature: %s, %v", id, err)
 		}
 		signed.Signature = signed.Sign(token)
-		_, err = c.Routing.SandboxBySignature(t.Context(), signed)
+		_, _, err = c.Routing.SandboxBySignature(t.Context(), signed)
 		if opens := c.Routing.AccessToken(box) == token; opens != (err == nil) || opens != (route.Agent == "") {
 			t.Errorf("token derived: %t, signature %v, route %+v", opens, err, route)
 		}
@@ -73,12 +73,12 @@ func TestSignatureAfterARestart(t *testing.T) {
 	signed := types.SignedURL{Path: "f", Operation: "read", Of: box.ID}
 	signed.Signature = signed.Sign(c.Routing.AccessToken(box))
 	c.Restart(t, nil)
-	if id, err := c.Routing.SandboxBySignature(t.Context(), signed); err != nil || id != box.ID {
+	if id, _, err := c.Routing.SandboxBySignature(t.Context(), signed); err != nil || id != box.ID {
 		t.Errorf("found %q, %v", id, err)
 	}
 	c.Restart(t, nil)
 	c.Agents.Set(c.Node.ID, nil)
-	if _, err := c.Routing.SandboxBySignature(t.Context(), signed); !errors.Is(err, errdefs.ErrUnavailable) {
+	if _, _, err := c.Routing.SandboxBySignature(t.Context(), signed); !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Errorf("while the node is unreachable: %v, want ErrUnavailable", err)
 	}
 }

@@ -20,6 +20,8 @@ type Config struct {
 	Secret, ClientSecret []byte
 	// DialedProxies are the addresses of the proxies that this server dials. No sandbox counts as idle until each of them has reported.
 	DialedProxies []string
+	// Holders checks the keys that tokens are bound to.
+	Holders holderChecker
 }
 
 // Router serves the routes of sandboxes. It is safe for concurrent use.
@@ -33,6 +35,8 @@ type Router struct {
 
 	clientSecret []byte
 	signatures   *signatureCache
+	holders      holderChecker
+	issued       issuedTokens
 	// snapshots caches the full table for proxies that need a snapshot.
 	snapshots snapshotCache
 }
@@ -41,12 +45,13 @@ type Router struct {
 func New(cl *cluster.Cluster, there *liveness.Tracker, members *membership.Manager, cfg Config) *Router {
 	return &Router{
 		cluster: cl, presence: there, members: members, Secret: cfg.Secret, clientSecret: cfg.ClientSecret, signatures: newSignatureCache(),
-		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies),
+		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies), holders: cfg.Holders,
 	}
 }
 
 // Prune evicts stale state, and returns the activity that evicted proxies had reported.
 func (rt *Router) Prune(now time.Time) (past []types.Activity) {
 	rt.snapshots.prune()
+	rt.issued.prune(rt.cluster.Index.Has)
 	return rt.Usage.prune(now, rt.cluster.Index.Has)
 }

@@ -3,6 +3,7 @@ package routing
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -94,14 +95,23 @@ func (s *routeService) Sign(ctx context.Context, req *proxyv1.SignRequest) (*pro
 	if _, err := s.proxy(ctx); err != nil {
 		return nil, err
 	}
-	id, err := s.router.SandboxBySignature(ctx, Signed{
+	id, holder, err := s.router.SandboxBySignature(ctx, Signed{
 		Path: req.GetPath(), Operation: req.GetOperation(), User: req.GetUser(), Signature: req.GetSignature(), Expiration: req.GetExpiration(),
 		Of: types.SandboxID(req.GetId()),
 	})
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	return &proxyv1.SignResponse{Id: string(id)}, nil
+	return &proxyv1.SignResponse{Id: string(id), Holder: string(holder)}, nil
+}
+
+// CheckHolders returns the token holders that have been revoked.
+func (s *routeService) CheckHolders(ctx context.Context, req *proxyv1.CheckHoldersRequest) (*proxyv1.CheckHoldersResponse, error) {
+	if _, err := s.proxy(ctx); err != nil {
+		return nil, err
+	}
+	revoked := slices.DeleteFunc(slices.Clone(req.GetHolders()), func(h string) bool { return s.router.holders.Valid(types.Holder(h)) })
+	return &proxyv1.CheckHoldersResponse{Revoked: revoked}, nil
 }
 
 // Report records a proxy's activity and status.

@@ -40,12 +40,12 @@ func TestSandboxBySignature(t *testing.T) {
 		for _, s := range signed {
 			s = sign(s, c.Routing.AccessToken(boxes[i]))
 			for range 2 { // the second lookup is cached
-				if id, err := c.Routing.SandboxBySignature(t.Context(), s); err != nil || id != boxes[i].ID {
+				if id, _, err := c.Routing.SandboxBySignature(t.Context(), s); err != nil || id != boxes[i].ID {
 					t.Errorf("found %s, %v; want %s", id, err, boxes[i].ID)
 				}
 			}
 			s.Path += "x"
-			if _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
+			if _, _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
 				t.Errorf("another path: %v", err)
 			}
 		}
@@ -54,12 +54,12 @@ func TestSandboxBySignature(t *testing.T) {
 	if err := c.Sandboxes.Kill(t.Context(), boxes[0].ID); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
+	if _, _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("deleted sandbox: %v, want ErrNotFound", err)
 	}
 	for _, bad := range []string{"", "v1_", "v2_" + s.Signature[3:], s.Signature + "A", s.Signature[:20]} {
 		s.Signature = bad
-		if _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrInvalid) {
+		if _, _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestSignatureSearchesAreBounded(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	refused := 0
 	for range 200 {
-		if _, err := c.Routing.SandboxBySignature(t.Context(), sign(routing.Signed{Path: "p"}, "wrong")); errors.Is(err, errdefs.ErrExhausted) {
+		if _, _, err := c.Routing.SandboxBySignature(t.Context(), sign(routing.Signed{Path: "p"}, "wrong")); errors.Is(err, errdefs.ErrExhausted) {
 			refused++
 		}
 	}
@@ -94,7 +94,7 @@ func BenchmarkSandboxBySignature(b *testing.B) {
 	}
 	s := sign(routing.Signed{Path: "/a", Operation: "read"}, c.Routing.AccessToken(first))
 	for b.Loop() {
-		if _, err := c.Routing.SandboxBySignature(b.Context(), s); err != nil {
+		if _, _, err := c.Routing.SandboxBySignature(b.Context(), s); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -109,7 +109,7 @@ func TestSignatureOfNamedSandbox(t *testing.T) {
 	s := sign(routing.Signed{Path: "/a", Operation: "read"}, c.Routing.AccessToken(one))
 	for id, want := range map[types.SandboxID]error{one.ID: nil, other.ID: errdefs.ErrNotFound, "nobody": errdefs.ErrNotFound} {
 		s.Of = id
-		if got, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, want) || want == nil && got != id {
+		if got, _, err := c.Routing.SandboxBySignature(t.Context(), s); !errors.Is(err, want) || want == nil && got != id {
 			t.Errorf("%s: %s, %v", id, got, err)
 		}
 	}

@@ -89,7 +89,7 @@ func (h *sandboxHandler) connectFor(w http.ResponseWriter, r *http.Request, body
 	if resumed {
 		status = http.StatusCreated
 	}
-	return httpio.JSON(w, status, h.sandboxToWire(box))
+	return httpio.JSON(w, status, h.sandboxToWire(r, box))
 }
 
 // resume is the legacy form of connect. It only accepts paused sandboxes.
@@ -114,7 +114,7 @@ func (h *sandboxHandler) resume(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(box))
+	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(r, box))
 }
 
 // forkWire is the outcome of one fork. Exactly one field is set.
@@ -159,16 +159,16 @@ func (h *sandboxHandler) fork(w http.ResponseWriter, r *http.Request) error {
 	}
 	out := make([]forkWire, 0, len(forks))
 	for _, f := range forks {
-		out = append(out, h.forkToWire(f))
+		out = append(out, h.forkToWire(r, f))
 	}
 	httpio.SetCreated(r, sandboxes.ForkIDs(forks)...)
 	return httpio.JSON(w, http.StatusCreated, out)
 }
 
-func (h *sandboxHandler) forkToWire(f sandboxes.Fork) forkWire {
+func (h *sandboxHandler) forkToWire(r *http.Request, f sandboxes.Fork) forkWire {
 	if f.Err != nil {
 		return forkWire{Error: &forkErrorWire{Code: httpio.Status(f.Err), Message: httpio.Message(f.Err), ErrorCode: errdefs.CodeOf(f.Err)}}
 	}
-	box := h.sandboxToWire(f.Sandbox)
+	box := h.sandboxToWire(r, f.Sandbox)
 	return forkWire{Sandbox: &box}
 }

@@ -87,7 +87,7 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 		return err
 	}
 	httpio.SetCreated(r, string(box.ID))
-	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(box))
+	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(r, box))
 }
 
 // request validates the body and converts it. It rejects unsupported features.
@@ -197,8 +197,8 @@ func (h *sandboxHandler) get(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	wire := h.detailToWire(box)
-	if !httpio.CallerOf(r).MayUse() {
-		wire.EnvdAccessToken = ""
+	if caller := httpio.CallerOf(r); caller.MayUse() {
+		wire.EnvdAccessToken = h.router.TokensFor(box, caller.Holder(&box)).Access
 	}
 	return httpio.JSON(w, http.StatusOK, wire)
 }

@@ -3,10 +3,12 @@ package e2b
 import (
 	"encoding/json"
 	"maps"
+	"net/http"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 )
 
@@ -121,13 +123,14 @@ func stamp(t time.Time) time.Time {
 
 func cpus(milli int64) int64 { return max(1, (milli+999)/1000) }
 
-func (h *sandboxHandler) sandboxToWire(b types.Sandbox) sandboxWire {
+func (h *sandboxHandler) sandboxToWire(r *http.Request, b types.Sandbox) sandboxWire {
+	tokens := h.router.TokensFor(b, httpio.CallerOf(r).Holder(&b))
 	w := sandboxWire{
 		SandboxID: string(b.ID), TemplateID: string(b.TemplateID), Alias: b.TemplateName, ClientID: string(b.NodeID),
-		EnvdVersion: guestVersion(b), EnvdAccessToken: h.router.AccessToken(b), Domain: h.domain,
+		EnvdVersion: guestVersion(b), EnvdAccessToken: tokens.Access, Domain: h.domain,
 	}
-	if token := h.router.TrafficToken(b); token != "" {
-		w.TrafficAccessToken = &token
+	if tokens.Traffic != "" {
+		w.TrafficAccessToken = &tokens.Traffic
 	}
 	return w
 }
@@ -178,7 +181,7 @@ func stateToWire(s types.SandboxState) string {
 
 func (h *sandboxHandler) detailToWire(b types.Sandbox) detailWire {
 	w := detailWire{
-		listedWire: listedToWire(b), Reason: b.Reason, EnvdAccessToken: h.router.AccessToken(b), Domain: h.domain,
+		listedWire: listedToWire(b), Reason: b.Reason, Domain: h.domain,
 		AllowInternetAccess: b.AllowInternet, Network: networkWire{
 			AllowPublicTraffic: !b.Ports.Closed, MaskRequestHost: b.Ports.Host, HTTPSPorts: b.Ports.HTTPS.All(),
 		},

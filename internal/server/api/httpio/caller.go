@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/iam/holders"
 )
 
 // Caller is the authenticated sender of a request.
@@ -85,6 +86,11 @@ func (c Caller) Key() string {
 
 // MayUse reports whether the caller may use the route's type of resource, and therefore read its tokens.
 func (c Caller) MayUse() bool { return c.UseGrant || c.Role.Covers(types.KeySandboxes) }
+
+// Holder returns the holder that the caller's tokens for a sandbox or VM are bound to.
+func (c Caller) Holder(box *types.Sandbox) types.Holder {
+	return holders.Of(c.Key(), box, func(resource string) bool { return c.Rights.Require("use", resource) == nil })
+}
 
 // CheckAttachments denies a new sandbox or VM that mounts volumes, or whose metadata names a network, unless the caller may use these.
 func (c Caller) CheckAttachments(volumes int, metadata map[string]string) error {

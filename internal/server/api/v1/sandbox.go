@@ -191,13 +191,13 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	httpio.SetCreated(r, string(box.ID))
-	return h.write(w, http.StatusCreated, box)
+	return h.write(w, r, http.StatusCreated, box)
 }
 
 // write responds with a sandbox and its access token.
-func (h *sandboxHandler) write(w http.ResponseWriter, status int, box types.Sandbox) error {
+func (h *sandboxHandler) write(w http.ResponseWriter, r *http.Request, status int, box types.Sandbox) error {
 	out := sandboxToWire(box)
-	out.AccessToken = h.router.AccessToken(box)
+	out.AccessToken = h.router.TokensFor(box, httpio.CallerOf(r).Holder(&box)).Access
 	return httpio.JSON(w, status, out)
 }
 
@@ -241,7 +241,7 @@ func (h *sandboxHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if !httpio.CallerOf(r).MayUse() {
 		return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
 	}
-	return h.write(w, http.StatusOK, box)
+	return h.write(w, r, http.StatusOK, box)
 }
 
 func (h *sandboxHandler) kill(w http.ResponseWriter, r *http.Request) error {
@@ -282,7 +282,7 @@ func (h *sandboxHandler) setTimeout(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	return h.write(w, http.StatusOK, box)
+	return h.write(w, r, http.StatusOK, box)
 }
 
 func (h *sandboxHandler) logs(w http.ResponseWriter, r *http.Request) error {

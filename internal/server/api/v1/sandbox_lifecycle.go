@@ -24,7 +24,7 @@ func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.write(w, http.StatusOK, box)
+	return h.write(w, r, http.StatusOK, box)
 }
 
 // resume is idempotent: it also succeeds for a running sandbox.
@@ -46,7 +46,7 @@ func (h *sandboxHandler) resume(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.write(w, http.StatusOK, box)
+	return h.write(w, r, http.StatusOK, box)
 }
 
 func (h *sandboxHandler) resumeFor(ctx context.Context, id types.SandboxID, body *client.ResumeSandboxRequest) (types.Sandbox, error) {
@@ -79,15 +79,15 @@ func (h *sandboxHandler) fork(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	httpio.SetCreated(r, sandboxes.ForkIDs(forks)...)
-	return httpio.JSON(w, http.StatusCreated, each(forks, h.forkToWire))
+	return httpio.JSON(w, http.StatusCreated, each(forks, func(f sandboxes.Fork) client.ForkResult { return h.forkToWire(r, f) }))
 }
 
-func (h *sandboxHandler) forkToWire(f sandboxes.Fork) client.ForkResult {
+func (h *sandboxHandler) forkToWire(r *http.Request, f sandboxes.Fork) client.ForkResult {
 	if f.Err != nil {
 		return client.ForkResult{Error: &client.ErrorResponse{Code: httpio.Status(f.Err), Message: httpio.Message(f.Err), ErrorCode: errdefs.CodeOf(f.Err)}}
 	}
 	box := sandboxToWire(f.Sandbox)
-	box.AccessToken = h.router.AccessToken(f.Sandbox)
+	box.AccessToken = h.router.TokensFor(f.Sandbox, httpio.CallerOf(r).Holder(&f.Sandbox)).Access
 	return client.ForkResult{Sandbox: &box}
 }
 
@@ -104,5 +104,5 @@ func (h *sandboxHandler) rollback(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	return h.write(w, http.StatusOK, box)
+	return h.write(w, r, http.StatusOK, box)
 }

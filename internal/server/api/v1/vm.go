@@ -138,8 +138,9 @@ func (h *vmHandler) get(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	out := vmToWire(v)
-	if httpio.CallerOf(r).MayUse() {
-		out.TrafficToken = h.router.TrafficToken(v.AsSandbox(v.Status, ""))
+	if caller := httpio.CallerOf(r); caller.MayUse() {
+		box := v.AsSandbox(v.Status, "")
+		out.TrafficToken = h.router.TokensFor(box, caller.Holder(&box)).Traffic
 	}
 	return httpio.JSON(w, http.StatusOK, out)
 }

@@ -103,5 +103,11 @@ func (km *Manager) ValidKey(id string) (Key, error) {
 	return k, nil
 }
 
+// ValidKeysOf returns a user's keys and sessions that have not expired. The zero value selects the keys without a user. It reads memory only.
+func (km *Manager) ValidKeysOf(u types.UserRef) []Key {
+	now := time.Now()
+	return slices.DeleteFunc(km.records.UserKeys(u), func(k Key) bool { return k.expired(now) })
+}
+
 // AllSessions selects every session of a user.
 const AllSessions = "all"

@@ -702,8 +702,10 @@ func (x *SignRequest) GetId() string {
 }
 
 type SignResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The holder of the token that produced the signature; empty for an unbound token.
+	Holder        string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -745,6 +747,101 @@ func (x *SignResponse) GetId() string {
 	return ""
 }
 
+func (x *SignResponse) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
+type CheckHoldersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holders       []string               `protobuf:"bytes,1,rep,name=holders,proto3" json:"holders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckHoldersRequest) Reset() {
+	*x = CheckHoldersRequest{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckHoldersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckHoldersRequest) ProtoMessage() {}
+
+func (x *CheckHoldersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckHoldersRequest.ProtoReflect.Descriptor instead.
+func (*CheckHoldersRequest) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *CheckHoldersRequest) GetHolders() []string {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+type CheckHoldersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revoked       []string               `protobuf:"bytes,1,rep,name=revoked,proto3" json:"revoked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckHoldersResponse) Reset() {
+	*x = CheckHoldersResponse{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckHoldersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckHoldersResponse) ProtoMessage() {}
+
+func (x *CheckHoldersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckHoldersResponse.ProtoReflect.Descriptor instead.
+func (*CheckHoldersResponse) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *CheckHoldersResponse) GetRevoked() []string {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
 type Activity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -758,7 +855,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +867,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +880,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{10}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Activity) GetId() string {
@@ -826,7 +923,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +935,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +948,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{11}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReportRequest) GetSequence() int64 {
@@ -917,7 +1014,7 @@ type Proxy struct {
 
 func (x *Proxy) Reset() {
 	*x = Proxy{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1026,7 @@ func (x *Proxy) String() string {
 func (*Proxy) ProtoMessage() {}
 
 func (x *Proxy) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1039,7 @@ func (x *Proxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proxy.ProtoReflect.Descriptor instead.
 func (*Proxy) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Proxy) GetVersion() string {
@@ -1012,7 +1109,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1024,7 +1121,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1037,7 +1134,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReportResponse) GetAcknowledgedSequence() int64 {
@@ -1117,9 +1214,14 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\n" +
 	"expiration\x18\x05 \x01(\tR\n" +
 	"expiration\x12\x0e\n" +
-	"\x02id\x18\x06 \x01(\tR\x02id\"\x1e\n" +
+	"\x02id\x18\x06 \x01(\tR\x02id\"6\n" +
 	"\fSignResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"^\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06holder\x18\x02 \x01(\tR\x06holder\"/\n" +
+	"\x13CheckHoldersRequest\x12\x18\n" +
+	"\aholders\x18\x01 \x03(\tR\aholders\"0\n" +
+	"\x14CheckHoldersResponse\x12\x18\n" +
+	"\arevoked\x18\x01 \x03(\tR\arevoked\"^\n" +
 	"\bActivity\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12.\n" +
@@ -1145,12 +1247,13 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\x05R\x06rights\"x\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\xb2\x02\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\x81\x03\n" +
 	"\fRouteService\x12:\n" +
 	"\x05Watch\x12\x16.proxy.v1.WatchRequest\x1a\x17.proxy.v1.WatchResponse0\x01\x12;\n" +
 	"\x06Lookup\x12\x17.proxy.v1.LookupRequest\x1a\x18.proxy.v1.LookupResponse\x125\n" +
 	"\x04Wake\x12\x15.proxy.v1.WakeRequest\x1a\x16.proxy.v1.WakeResponse\x125\n" +
-	"\x04Sign\x12\x15.proxy.v1.SignRequest\x1a\x16.proxy.v1.SignResponse\x12;\n" +
+	"\x04Sign\x12\x15.proxy.v1.SignRequest\x1a\x16.proxy.v1.SignResponse\x12M\n" +
+	"\fCheckHolders\x12\x1d.proxy.v1.CheckHoldersRequest\x1a\x1e.proxy.v1.CheckHoldersResponse\x12;\n" +
 	"\x06Report\x12\x17.proxy.v1.ReportRequest\x1a\x18.proxy.v1.ReportResponseBDZBgithub.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1;proxyv1b\x06proto3"
 
 var (
@@ -1165,7 +1268,7 @@ func file_proxy_v1_proxy_proto_rawDescGZIP() []byte {
 	return file_proxy_v1_proxy_proto_rawDescData
 }
 
-var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_proxy_v1_proxy_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
 	(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
@@ -1177,41 +1280,45 @@ var file_proxy_v1_proxy_proto_goTypes = []any{
 	(*WakeResponse)(nil),          // 7: proxy.v1.WakeResponse
 	(*SignRequest)(nil),           // 8: proxy.v1.SignRequest
 	(*SignResponse)(nil),          // 9: proxy.v1.SignResponse
-	(*Activity)(nil),              // 10: proxy.v1.Activity
-	(*ReportRequest)(nil),         // 11: proxy.v1.ReportRequest
-	(*Proxy)(nil),                 // 12: proxy.v1.Proxy
-	(*ReportResponse)(nil),        // 13: proxy.v1.ReportResponse
-	(v1.State)(0),                 // 14: agent.v1.State
-	(*v1.Ports)(nil),              // 15: agent.v1.Ports
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*CheckHoldersRequest)(nil),   // 10: proxy.v1.CheckHoldersRequest
+	(*CheckHoldersResponse)(nil),  // 11: proxy.v1.CheckHoldersResponse
+	(*Activity)(nil),              // 12: proxy.v1.Activity
+	(*ReportRequest)(nil),         // 13: proxy.v1.ReportRequest
+	(*Proxy)(nil),                 // 14: proxy.v1.Proxy
+	(*ReportResponse)(nil),        // 15: proxy.v1.ReportResponse
+	(v1.State)(0),                 // 16: agent.v1.State
+	(*v1.Ports)(nil),              // 17: agent.v1.Ports
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
 }
 var file_proxy_v1_proxy_proto_depIdxs = []int32{
 	2,  // 0: proxy.v1.WatchResponse.routes:type_name -> proxy.v1.Route
 	3,  // 1: proxy.v1.WatchResponse.nodes:type_name -> proxy.v1.Node
-	14, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
-	15, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
+	16, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
+	17, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
 	2,  // 4: proxy.v1.LookupResponse.route:type_name -> proxy.v1.Route
 	3,  // 5: proxy.v1.LookupResponse.node:type_name -> proxy.v1.Node
 	2,  // 6: proxy.v1.WakeResponse.route:type_name -> proxy.v1.Route
-	16, // 7: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
-	10, // 8: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
-	12, // 9: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
-	16, // 10: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
-	16, // 11: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
-	17, // 12: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
+	18, // 7: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
+	12, // 8: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
+	14, // 9: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
+	18, // 10: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
+	18, // 11: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
+	19, // 12: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
 	0,  // 13: proxy.v1.RouteService.Watch:input_type -> proxy.v1.WatchRequest
 	4,  // 14: proxy.v1.RouteService.Lookup:input_type -> proxy.v1.LookupRequest
 	6,  // 15: proxy.v1.RouteService.Wake:input_type -> proxy.v1.WakeRequest
 	8,  // 16: proxy.v1.RouteService.Sign:input_type -> proxy.v1.SignRequest
-	11, // 17: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
-	1,  // 18: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
-	5,  // 19: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
-	7,  // 20: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
-	9,  // 21: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
-	13, // 22: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
+	10, // 17: proxy.v1.RouteService.CheckHolders:input_type -> proxy.v1.CheckHoldersRequest
+	13, // 18: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
+	1,  // 19: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
+	5,  // 20: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
+	7,  // 21: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
+	9,  // 22: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
+	11, // 23: proxy.v1.RouteService.CheckHolders:output_type -> proxy.v1.CheckHoldersResponse
+	15, // 24: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
+	19, // [19:25] is the sub-list for method output_type
+	13, // [13:19] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
 	13, // [13:13] is the sub-list for extension extendee
 	0,  // [0:13] is the sub-list for field type_name
@@ -1228,7 +1335,7 @@ func file_proxy_v1_proxy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_proxy_v1_proxy_proto_rawDesc), len(file_proxy_v1_proxy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

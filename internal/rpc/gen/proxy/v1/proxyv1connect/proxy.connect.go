@@ -42,6 +42,9 @@ const (
 	RouteServiceWakeProcedure = "/proxy.v1.RouteService/Wake"
 	// RouteServiceSignProcedure is the fully-qualified name of the RouteService's Sign RPC.
 	RouteServiceSignProcedure = "/proxy.v1.RouteService/Sign"
+	// RouteServiceCheckHoldersProcedure is the fully-qualified name of the RouteService's CheckHolders
+	// RPC.
+	RouteServiceCheckHoldersProcedure = "/proxy.v1.RouteService/CheckHolders"
 	// RouteServiceReportProcedure is the fully-qualified name of the RouteService's Report RPC.
 	RouteServiceReportProcedure = "/proxy.v1.RouteService/Report"
 )
@@ -58,6 +61,8 @@ type RouteServiceClient interface {
 	Wake(context.Context, *v1.WakeRequest) (*v1.WakeResponse, error)
 	// Sign finds the sandbox whose access token produced a signature. NOT_FOUND if no running sandbox matches.
 	Sign(context.Context, *v1.SignRequest) (*v1.SignResponse, error)
+	// CheckHolders reports which holders of bound tokens may no longer use them.
+	CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error)
 	// Report sends the sandbox activity since the last acknowledged report. It is also the proxy's heartbeat.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
 }
@@ -97,6 +102,12 @@ func NewRouteServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(routeServiceMethods.ByName("Sign")),
 			connect.WithClientOptions(opts...),
 		),
+		checkHolders: connect.NewClient[v1.CheckHoldersRequest, v1.CheckHoldersResponse](
+			httpClient,
+			baseURL+RouteServiceCheckHoldersProcedure,
+			connect.WithSchema(routeServiceMethods.ByName("CheckHolders")),
+			connect.WithClientOptions(opts...),
+		),
 		report: connect.NewClient[v1.ReportRequest, v1.ReportResponse](
 			httpClient,
 			baseURL+RouteServiceReportProcedure,
@@ -108,11 +119,12 @@ func NewRouteServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // routeServiceClient implements RouteServiceClient.
 type routeServiceClient struct {
-	watch  *connect.Client[v1.WatchRequest, v1.WatchResponse]
-	lookup *connect.Client[v1.LookupRequest, v1.LookupResponse]
-	wake   *connect.Client[v1.WakeRequest, v1.WakeResponse]
-	sign   *connect.Client[v1.SignRequest, v1.SignResponse]
-	report *connect.Client[v1.ReportRequest, v1.ReportResponse]
+	watch        *connect.Client[v1.WatchRequest, v1.WatchResponse]
+	lookup       *connect.Client[v1.LookupRequest, v1.LookupResponse]
+	wake         *connect.Client[v1.WakeRequest, v1.WakeResponse]
+	sign         *connect.Client[v1.SignRequest, v1.SignResponse]
+	checkHolders *connect.Client[v1.CheckHoldersRequest, v1.CheckHoldersResponse]
+	report       *connect.Client[v1.ReportRequest, v1.ReportResponse]
 }
 
 // Watch calls proxy.v1.RouteService.Watch.
@@ -147,6 +159,15 @@ func (c *routeServiceClient) Sign(ctx context.Context, req *v1.SignRequest) (*v1
 	return nil, err
 }
 
+// CheckHolders calls proxy.v1.RouteService.CheckHolders.
+func (c *routeServiceClient) CheckHolders(ctx context.Context, req *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error) {
+	response, err := c.checkHolders.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // Report calls proxy.v1.RouteService.Report.
 func (c *routeServiceClient) Report(ctx context.Context, req *v1.ReportRequest) (*v1.ReportResponse, error) {
 	response, err := c.report.CallUnary(ctx, connect.NewRequest(req))
@@ -168,6 +189,8 @@ type RouteServiceHandler interface {
 	Wake(context.Context, *v1.WakeRequest) (*v1.WakeResponse, error)
 	// Sign finds the sandbox whose access token produced a signature. NOT_FOUND if no running sandbox matches.
 	Sign(context.Context, *v1.SignRequest) (*v1.SignResponse, error)
+	// CheckHolders reports which holders of bound tokens may no longer use them.
+	CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error)
 	// Report sends the sandbox activity since the last acknowledged report. It is also the proxy's heartbeat.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
 }
@@ -203,6 +226,12 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(routeServiceMethods.ByName("Sign")),
 		connect.WithHandlerOptions(opts...),
 	)
+	routeServiceCheckHoldersHandler := connect.NewUnaryHandlerSimple(
+		RouteServiceCheckHoldersProcedure,
+		svc.CheckHolders,
+		connect.WithSchema(routeServiceMethods.ByName("CheckHolders")),
+		connect.WithHandlerOptions(opts...),
+	)
 	routeServiceReportHandler := connect.NewUnaryHandlerSimple(
 		RouteServiceReportProcedure,
 		svc.Report,
@@ -219,6 +248,8 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 			routeServiceWakeHandler.ServeHTTP(w, r)
 		case RouteServiceSignProcedure:
 			routeServiceSignHandler.ServeHTTP(w, r)
+		case RouteServiceCheckHoldersProcedure:
+			routeServiceCheckHoldersHandler.ServeHTTP(w, r)
 		case RouteServiceReportProcedure:
 			routeServiceReportHandler.ServeHTTP(w, r)
 		default:
@@ -244,6 +275,10 @@ func (UnimplementedRouteServiceHandler) Wake(context.Context, *v1.WakeRequest) (
 
 func (UnimplementedRouteServiceHandler) Sign(context.Context, *v1.SignRequest) (*v1.SignResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.Sign is not implemented"))
+}
+
+func (UnimplementedRouteServiceHandler) CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.CheckHolders is not implemented"))
 }
 
 func (UnimplementedRouteServiceHandler) Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error) {
