@@ -132,7 +132,7 @@ func (s *fastServer) isForeign(host []byte) bool {
 func (s *fastServer) serveConn(ctx context.Context, conn net.Conn) {
 	c := &clientConn{server: s, conn: conn, remote: conn.RemoteAddr().String(), buf: make([]byte, clientBuffer)}
 	c.address = addressOf(c.remote)
-	if held, ok := conn.(*socket.ReleaseConn); ok {
+	for held, ok := conn.(*socket.ReleaseConn); ok; held, ok = held.Conn.(*socket.ReleaseConn) {
 		c.conn = held.Conn
 	}
 	c.tcp = plainTCP(c.conn)

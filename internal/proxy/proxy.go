@@ -93,7 +93,8 @@ type Config struct {
 	DialTimeout time.Duration
 	// DrainTimeout is how long Serve lets open requests continue after its context is canceled; 0 means 10 s.
 	DrainTimeout time.Duration
-	// MaxConnections limits the client connections of each listener. Further ones wait to be accepted. 0 means 32768.
+	// MaxConnections limits the client connections of each listener. Further ones wait to be accepted. 0 means 32768. One
+	// client address can use a quarter, unless it is loopback or a trusted proxy.
 	MaxConnections int
 	// HTTP1 is the data path of HTTP/1.1; empty means HTTP1Fast.
 	HTTP1 string

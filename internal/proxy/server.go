@@ -48,7 +48,7 @@ type ServeOptions struct {
 // Serve serves the listener until ctx is canceled. It then closes the listener, drains the open requests, aborts the rest and closes the
 // Proxy. It returns nil after a cancellation, and otherwise the listener's error.
 func (p *Proxy) Serve(ctx context.Context, l net.Listener, opt ServeOptions) error {
-	bounded := &boundedListener{Listener: l, slots: make(chan struct{}, p.maxConnections), done: make(chan struct{}), open: &p.connections}
+	bounded := p.bound(l)
 	if opt.Handler == nil {
 		opt.Handler = p
 	}
@@ -133,6 +133,12 @@ type boundedListener struct {
 	done  chan struct{}
 	once  sync.Once
 	open  *atomic.Int64
+}
+
+// bound limits the connections of a listener, and the share of each client address.
+func (p *Proxy) bound(l net.Listener) *boundedListener {
+	l = socket.Limit(l, p.maxConnections, p.trusted...) // only its shares take effect, because the slots run out first
+	return &boundedListener{Listener: l, slots: make(chan struct{}, p.maxConnections), done: make(chan struct{}), open: &p.connections}
 }
 
 // Accept waits for a slot, then for a connection.

@@ -148,6 +148,10 @@ func (s *store) Nodes(context.Context) ([]types.Node, error)           { return 
 func (s *store) ChangePin(context.Context, types.Pin, types.Pin) error { return nil }
 func (s *store) Unpin(context.Context, string) error                   { return nil }
 
+func (s *store) GetPin(context.Context, string) (types.Pin, error) {
+	return types.Pin{}, errdefs.NotFoundf("no idempotency keys are stored on a node")
+}
+
 func (s *store) Pin(_ context.Context, p types.Pin, _ time.Duration) (kept types.Pin, was bool, err error) {
 	return p, false, nil
 }

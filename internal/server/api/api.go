@@ -54,6 +54,7 @@ type edge struct {
 	hook    authorizer
 	trusted socket.TrustedProxies
 	tickets *tickets
+	streams *openStreams
 	mux     *http.ServeMux
 	routes  map[string]*route // by pattern
 	server  *server.Server
@@ -65,7 +66,7 @@ type edge struct {
 func New(cfg Config) http.Handler {
 	e := &edge{
 		auth: cfg.Auth, log: cfg.Log, metrics: newMetrics(cfg.Metrics), audit: cfg.Audit, hook: cfg.Callback, tickets: newTickets(),
-		mux: http.NewServeMux(), e2bRoots: make(map[string]bool),
+		streams: newOpenStreams(), mux: http.NewServeMux(), e2bRoots: make(map[string]bool),
 		server: cfg.Server, trusted: cfg.TrustedProxies,
 	}
 	if cfg.Metrics != nil {
@@ -206,6 +207,12 @@ func (e *edge) serve(handle httpio.Handler) http.Handler {
 			op.fail(err)
 			return
 		}
+		release, err := e.reserveStream(op)
+		if err != nil {
+			op.fail(err)
+			return
+		}
+		defer release()
 		ctx, cancel := e.whileAuthorized(ctx, op)
 		defer cancel()
 		switch err, cause := handle(w, r.WithContext(ctx)), context.Cause(ctx); {

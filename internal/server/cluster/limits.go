@@ -30,6 +30,9 @@ type Limits struct {
 	MaxUploads int64
 	// MaxObjects replaces the limits of MaxOf, unless it is 0.
 	MaxObjects int
+	// MaxStreams limits the open reads and uploads of one API key, and MaxIdempotencyKeys the new idempotency keys of a project per hour.
+	// 0 selects the default.
+	MaxStreams, MaxIdempotencyKeys int
 	// ReservedDisk is how many bytes uploads and disk images leave free on the server's disk.
 	ReservedDisk int64
 	// SuspectAfter and DownAfter are the heartbeat timeouts of a node: 6 s (3 heartbeats) and 15 s by default.

@@ -86,8 +86,10 @@ func (c *Manager) createOnce(ctx context.Context, req *CreateRequest, o createSp
 	if err != nil && pin.Answer == "" {
 		return types.Sandbox{}, err
 	}
-	kept, was, pinErr := c.pins.Pin(ctx, pin, idempotencyTTL)
+	kept, was, pinErr := c.storePin(ctx, pin)
 	switch {
+	case errors.Is(pinErr, errdefs.ErrExhausted):
+		return types.Sandbox{}, pinErr
 	case pinErr != nil:
 		return types.Sandbox{}, errors.Join(err, fmt.Errorf("record the idempotency key: %w", pinErr))
 	case kept.Request != pin.Request:
@@ -252,6 +254,8 @@ func (c *Manager) retryCandidates(node types.NodeID, candidates []types.NodeID) 
 // Pins stores the node, request hash and result for each idempotency key. Pin returns the stored record, and whether it already existed.
 type Pins interface {
 	Pin(ctx context.Context, p types.Pin, ttl time.Duration) (kept types.Pin, was bool, err error)
+	// GetPin returns a key's record. Errors: ErrNotFound.
+	GetPin(ctx context.Context, key string) (types.Pin, error)
 	ChangePin(ctx context.Context, from, to types.Pin) error
 	Unpin(ctx context.Context, key string) error
 }

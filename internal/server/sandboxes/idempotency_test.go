@@ -4,12 +4,15 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -130,4 +133,35 @@ func TestLongIdempotencyKey(t *testing.T) {
 	if other, err := c.Sandboxes.Create(t.Context(), ask); err != nil || other.ID == first.ID {
 		t.Errorf("another key: %s, %v", other.ID, err)
 	}
+}
+
+func TestIdempotencyKeysAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits.MaxIdempotencyKeys = 2 })
+		create := func(project types.Project, key string) error {
+			req := servertest.MinuteRequest()
+			req.IdempotencyKey, req.Caller, req.Timeout = key, "caller", -time.Second // the rejection is stored too
+			_, err := c.Sandboxes.Create(types.InProject(t.Context(), project), req)
+			return err
+		}
+		for _, tt := range []struct {
+			project types.Project
+			key     string
+			after   time.Duration
+			want    error
+		}{
+			{"web", "a", 0, errdefs.ErrInvalid},
+			{"web", "a", 0, errdefs.ErrInvalid},
+			{"web", "b", 0, errdefs.ErrInvalid},
+			{"web", "c", 0, errdefs.ErrExhausted},
+			{"web", "a", 0, errdefs.ErrInvalid},
+			{"data", "c", 0, errdefs.ErrInvalid},
+			{"web", "c", 62 * time.Minute, errdefs.ErrInvalid},
+		} {
+			<-time.After(tt.after)
+			if err := create(tt.project, tt.key); !errors.Is(err, tt.want) {
+				t.Errorf("%+v: %v", tt, err)
+			}
+		}
+	})
 }

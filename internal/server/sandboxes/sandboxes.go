@@ -26,6 +26,7 @@ type Manager struct {
 	routing   *routing.Router
 	networks  *networks.Manager
 	pins      Pins
+	newPins   pinCounts
 
 	saving saving
 	wakes  flight.Group[types.SandboxID, types.Route] // deduplicates auto-resumes

@@ -199,6 +199,17 @@ func (d *Decided) Pin(_ context.Context, p types.Pin, _ time.Duration) (types.Pi
 	return old, was, err
 }
 
+// GetPin implements sandboxes.Pins.
+func (d *Decided) GetPin(_ context.Context, key string) (types.Pin, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p, ok := d.pins[key]
+	if !ok {
+		return p, errdefs.NotFoundf("idempotency key %q does not exist", key)
+	}
+	return p, nil
+}
+
 // ChangePin implements the server's storage interface.
 func (d *Decided) ChangePin(_ context.Context, from, to types.Pin) error {
 	return d.write(func() error {

@@ -57,6 +57,12 @@ func (pr *PlacementRecords) createPin(ctx context.Context, p types.Pin, ttl time
 	return err
 }
 
+// GetPin returns the record of an idempotency key. Errors: ErrNotFound.
+func (pr *PlacementRecords) GetPin(ctx context.Context, key string) (types.Pin, error) {
+	found, err := pr.pins().get(ctx, key)
+	return found.Value, err
+}
+
 // ChangePin replaces the record from with to, and leaves its TTL unchanged. Errors: ErrNotFound, ErrConflict.
 func (pr *PlacementRecords) ChangePin(ctx context.Context, from, to types.Pin) error {
 	all := pr.pins()
