@@ -59,7 +59,7 @@ type memoryWatch struct {
 	gaveUp atomic.Bool   // saveWait has passed, and the host may kill the guest
 
 	promised atomic.Int64 // bytes by which system calls in flight grow files in memory
-	halfFull atomic.Bool  // at the last check, the guest used more than half of its memory
+	tmpfs    tmpfsMounts
 }
 
 // install wraps the guest's system calls. The watch starts with the first call.
@@ -77,6 +77,7 @@ func (w *memoryWatch) wakeOnReturn(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		w.begun.Do(func() {
 			w.limitFiles(t)
+			w.tmpfs.discover(t, w.limit)
 			go w.run(t.Kernel())
 		})
 		result, control, err := call(t, n, args)
@@ -136,7 +137,8 @@ func (w *memoryWatch) run(k *kernel.Kernel) {
 			w.killUntilFree(k)
 			room = w.available(k)
 		}
-		time.Sleep(checkInterval(room)) //nolint:forbidigo // polls until the sentry exits
+		room = min(room, w.tmpfs.resize(w.limit)+w.limit/commandPart/2) // concurrent writers may overshoot by that much
+		time.Sleep(checkInterval(room))                                 //nolint:forbidigo // polls until the sentry exits
 		w.sleepWhileIdle(k)
 	}
 }
@@ -153,7 +155,6 @@ func (w *memoryWatch) available(k *kernel.Kernel) int64 {
 		return w.limit // the next check follows soon
 	}
 	left := w.limit - int64(used) //nolint:gosec // no host has 2^63 bytes
-	w.halfFull.Store(left < w.limit/2)
 	return min(left, w.groupAvailable(killPart))
 }
 

@@ -149,17 +149,41 @@ func TestFullTmpfsMountsLeaveMemory(t *testing.T) {
 	}
 }
 
-// TestExhaustedMemoryKeepsTheFiles fills the memory with mapped files, so that there is no process to kill.
+// TestTmpfsLimitAppliesToEveryWrite fills the second mount without the write calls. The mount regains its size when space is freed, also
+// after a restore.
+func TestTmpfsLimitAppliesToEveryWrite(t *testing.T) {
+	p := newTestEnv(t)
+	e, s, w := serving(t, p, types.Resources{MilliCPU: 2000, MemoryBytes: 128 << 20, DiskBytes: 256 << 20})
+	run := func(steps ...[2]string) {
+		t.Helper()
+		for _, step := range steps {
+			if got := w.ask(t, step[0]); !strings.HasSuffix(got, step[1]) {
+				t.Fatalf("%s: got %q, want %q", step[0], got, step[1])
+			}
+		}
+	}
+	run([][2]string{
+		{"mount", "<nil>"},
+		{"write /dev/shm/a 134217728", "ENOSPC"},
+		{"sendfile /mnt/t/a 50000000", "no space left on device"},
+		{"spawn", "<nil>"},
+		{"mapwrite /mnt/t/a 67108864", "bus error"},
+		{"spawn", "<nil>"},
+	}...)
+	dir, _ := p.save(t, e, s.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+	_, w = p.startRestored(t, e, s, dir, 1)
+	run([2]string{"rm /dev/shm/a", "<nil>"}, [2]string{"mapwrite /mnt/t/a 67108864", "<nil>"})
+}
+
+// TestExhaustedMemoryKeepsTheFiles has the first process fill the memory, so that there is no process to kill.
 func TestExhaustedMemoryKeepsTheFiles(t *testing.T) {
 	p := newTestEnv(t)
 	e, s, w := serving(t, p, types.Resources{MilliCPU: 2000, MemoryBytes: 128 << 20, DiskBytes: 64 << 20})
-	for _, command := range []string{"put /work an hour of work", "mount"} {
-		if got := w.ask(t, command); got != "<nil>" {
-			t.Fatalf("%s: %s", command, got)
-		}
+	if got := w.ask(t, "put /work an hour of work"); got != "<nil>" {
+		t.Fatal(got)
 	}
 	w.ask(t, "write /dev/shm/a "+strconv.Itoa(128<<20))
-	w.sendNoWait(t, "mapwrite /mnt/t/a "+strconv.Itoa(64<<20))
+	w.sendNoWait(t, "alloc "+strconv.Itoa(96<<20))
 	if k, err := e.Killed(testContext(t), s.ID); err != nil || !k.Exhausted {
 		t.Fatalf("the engine reports %+v, %v", k, err)
 	}

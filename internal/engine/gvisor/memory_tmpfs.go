@@ -1,9 +1,14 @@
 package gvisor
 
 import (
-	"gvisor.dev/gvisor/pkg/abi/linux"
+	"cmp"
+	"math"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
 	"gvisor.dev/gvisor/pkg/atomicbitops"
-	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 	"gvisor.dev/gvisor/pkg/hostarch"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
@@ -17,57 +22,112 @@ import (
 // All mounts together therefore leave 1/commandPart of the memory for the agent and the next command.
 const commandPart = 6
 
-// guardTmpfs wraps the system calls that write to a file. Writes through a mapping bypass it; see exhausted.
-func (w *memoryWatch) guardTmpfs() {
-	compat.WrapNamed(w.rejectGrowth(0), "write", "pwrite64", "writev", "pwritev", "pwritev2", "sendfile")
-	compat.WrapNamed(w.rejectAllocation, "fallocate")
-	compat.WrapNamed(w.rejectGrowth(2), "splice", "copy_file_range")
+// tmpfsMounts enforces the common limit by lowering the size of each mount to what the others leave. gVisor then applies it to every way
+// of writing: a call fails with ENOSPC, and a write through a mapping raises SIGBUS.
+type tmpfsMounts struct {
+	// crowded means that the mounts used more than half of their common limit at the last check.
+	crowded atomic.Bool
+
+	mu sync.Mutex
+	// known holds no references of gVisor's, which a checkpoint would save. An unmounted file system uses no pages.
+	known map[*vfs.Filesystem]tmpfsMount
 }
 
-// rejectGrowth fails a write to a tmpfs mount with ENOSPC when the mounts are full. The argument at index fd names the file.
-func (w *memoryWatch) rejectGrowth(fd int) func(kernel.SyscallFn) kernel.SyscallFn {
+// tmpfsMount points into one of gVisor's file systems. All values are in pages.
+type tmpfsMount struct {
+	used *atomicbitops.Uint64
+	max  *uint64
+	// size is what it was mounted with.
+	size uint64
+}
+
+// guardTmpfs wraps the system calls that let a file grow, so that the sizes are current even if the watch is late. The watch adjusts them
+// while tasks write to mappings.
+func (w *memoryWatch) guardTmpfs() {
+	compat.WrapNamed(w.resizeTmpfsFor(0, false), "write", "pwrite64", "writev", "pwritev", "pwritev2")
+	compat.WrapNamed(w.resizeTmpfsFor(0, true), "sendfile", "fallocate")
+	compat.WrapNamed(w.resizeTmpfsFor(2, true), "splice", "copy_file_range")
+	compat.WrapNamed(w.resizeTmpfsFor(4, true), "mmap")
+	compat.WrapNamed(w.resizeTmpfsAfter, "mount", "fsconfig", "fsmount")
+	compat.WrapNamed(w.resizeTmpfsFor(-1, false), "statfs", "fstatfs")
+}
+
+// resizeTmpfsFor resizes the mounts before a call, if the argument at index fd names a file in one, or fd is negative. Frequent calls pass
+// always as false, and then resize only while the mounts are crowded.
+func (w *memoryWatch) resizeTmpfsFor(fd int, always bool) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-			if w.halfFull.Load() && w.inFullTmpfs(t, args[fd].Int(), 0) {
-				return 0, nil, linuxerr.ENOSPC
+			if (always || w.tmpfs.crowded.Load()) && (fd < 0 || inTmpfsMount(t, args[fd].Int())) {
+				w.tmpfs.resize(w.limit)
 			}
 			return call(t, n, args)
 		}
 	}
 }
 
-// rejectAllocation does the same for fallocate, which can fill a whole mount in one call.
-func (w *memoryWatch) rejectAllocation(call kernel.SyscallFn) kernel.SyscallFn {
+// resizeTmpfsAfter includes the mount that a call creates.
+func (w *memoryWatch) resizeTmpfsAfter(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		if growth, _ := prepareAllocate(t, args); w.inFullTmpfs(t, args[0].Int(), growth) {
-			return 0, nil, linuxerr.ENOSPC
-		}
+		defer w.tmpfs.discover(t, w.limit)
 		return call(t, n, args)
 	}
 }
 
-// inFullTmpfs reports whether a descriptor is a regular file in a tmpfs mount, and the mounts reach their common limit with
-// growth more bytes.
-func (w *memoryWatch) inFullTmpfs(t *kernel.Task, fd int32, growth int64) bool {
+func inTmpfsMount(t *kernel.Task, fd int32) bool {
 	file := t.GetFile(fd)
 	if file == nil {
 		return false
 	}
 	defer file.DecRef(t)
-	if !isTmpfsMount(t.Kernel(), file.Mount().Filesystem()) {
-		return false
-	}
-	if stat, ok := statOf(t, file); !ok || stat.Mode&linux.S_IFMT != linux.S_IFREG {
-		return false
-	}
-	var pages uint64
+	return isTmpfsMount(t.Kernel(), file.Mount().Filesystem())
+}
+
+// discover updates the list of mounts and resizes them. memory is the guest's limit in bytes.
+func (m *tmpfsMounts) discover(t *kernel.Task, memory int64) {
+	defer m.resize(memory)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	found := make(map[*vfs.Filesystem]tmpfsMount)
 	for _, fs := range t.Kernel().VFS().GetFilesystems() {
-		if used := privateField[atomicbitops.Uint64](fs.Impl(), "pagesUsed"); used != nil && isTmpfsMount(t.Kernel(), fs) {
-			pages += used.Load()
+		if isTmpfsMount(t.Kernel(), fs) {
+			if one, ok := tmpfsMountOf(fs, memory); ok {
+				found[fs] = one
+			}
 		}
 		fs.DecRef(t)
 	}
-	return int64(pages)*hostarch.PageSize+growth >= w.limit-w.limit/commandPart
+	m.known = found
+}
+
+// tmpfsMountOf takes a mount's size from its options, because a checkpoint contains the lowered one.
+func tmpfsMountOf(fs *vfs.Filesystem, memory int64) (tmpfsMount, bool) {
+	one := tmpfsMount{
+		used: privateField[atomicbitops.Uint64](fs.Impl(), "pagesUsed"), max: privateField[uint64](fs.Impl(), "maxSizeInPages"),
+		size: uint64(memory) / 2 / hostarch.PageSize, //nolint:gosec // positive
+	}
+	if text, ok := vfs.GenericParseMountOptions(fs.Impl().MountOptions())["size"]; ok {
+		kib, _ := strconv.ParseUint(strings.TrimSuffix(text, "k"), 10, 64) // 0 means no limit
+		one.size = cmp.Or(kib/(hostarch.PageSize>>10), math.MaxInt64)
+	}
+	return one, one.used != nil && one.max != nil
+}
+
+// resize lets each mount grow by what is left of the common limit, and returns that in bytes.
+func (m *tmpfsMounts) resize(memory int64) int64 {
+	limit := uint64(memory-memory/commandPart) / hostarch.PageSize //nolint:gosec // positive
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var total uint64
+	for _, one := range m.known {
+		total += one.used.Load()
+	}
+	left := limit - min(total, limit)
+	for _, one := range m.known {
+		used := one.used.Load()
+		atomic.StoreUint64(one.max, max(used, min(one.size, used+left)))
+	}
+	m.crowded.Store(total > limit/2)
+	return int64(left * hostarch.PageSize) //nolint:gosec // less than memory
 }
 
 // isTmpfsMount reports whether fs is a tmpfs in the guest's memory. Memfds and shared anonymous mappings do not count, because

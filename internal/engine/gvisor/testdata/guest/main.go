@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -125,6 +126,8 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(allocate(strings.Fields(arg)))
 	case "mapwrite": // path bytes
 		return fmt.Sprint(writeMapped(strings.Fields(arg)))
+	case "sendfile": // path bytes
+		return fmt.Sprint(send(strings.Fields(arg)))
 	case "rm":
 		return fmt.Sprint(os.Remove(arg))
 	case "mkdir", "symlink", "link", "chmod", "chown", "times", "fifo", "xattr", "sparse", "rmall":
@@ -303,7 +306,13 @@ func allocate(args []string) error {
 }
 
 // writeMapped fills a file through a shared mapping.
-func writeMapped(args []string) error {
+func writeMapped(args []string) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if recover() != nil {
+			err = errors.New("bus error")
+		}
+	}()
 	f, err := os.Create(args[0])
 	if err != nil {
 		return err
@@ -314,8 +323,29 @@ func writeMapped(args []string) error {
 		return err
 	}
 	b, err := syscall.Mmap(int(f.Fd()), 0, size, syscall.PROT_WRITE, syscall.MAP_SHARED)
+	defer syscall.Munmap(b)
 	for i := 0; i < len(b); i += 4096 {
 		b[i] = 1
+	}
+	return err
+}
+
+// send fills a new file from a sparse one on disk, with as few calls of sendfile as possible.
+func send(args []string) error {
+	size, _ := strconv.Atoi(args[1])
+	from, err := os.Create("/sparse")
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	to, err := os.Create(args[0])
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	err = from.Truncate(int64(size))
+	for n := 0; size > 0 && (err == nil || err == syscall.EINTR); size -= max(n, 0) {
+		n, err = syscall.Sendfile(int(to.Fd()), int(from.Fd()), nil, size)
 	}
 	return err
 }
