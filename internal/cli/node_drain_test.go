@@ -36,7 +36,7 @@ func TestNodeDrainAndRemove(t *testing.T) {
 		t.Errorf("the dry run for another node lists the sandbox: %s", out)
 	}
 	r := w.do("node", "drain", "aaaaaa", "--timeout", "1m", "--max-parallel", "2", "--reason", "disk")
-	if r.code != 0 || r.out != "node node-aaaaaa drained: 1 moved\n" || !strings.Contains(r.err, "node-aaaaaa: ") {
+	if r.code != 0 || r.out != "node node-aaaaaa drained: 1 moved\n" || !strings.HasSuffix(r.err, "100%  node-aaaaaa: 1 moved, 0 left\n") {
 		t.Errorf("%+v", r)
 	}
 	if out := w.must("sandbox", "ls", "-o", "json"); !strings.Contains(out, `"node_id": "bbbbbb"`) {

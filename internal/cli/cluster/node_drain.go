@@ -83,6 +83,9 @@ func (nc nodeCommands) drainNode(ctx context.Context, node string, d client.Drai
 			return cn.Check(err)
 		}
 	}
+	if n.Drain != nil && n.Drain.Error == "" {
+		bar.Update(drainText(n), 1)
+	}
 	bar.End()
 	if err := nc.Print(n, func(w io.Writer) { printDrainResult(w, n) }); err != nil {
 		return err
@@ -137,9 +140,13 @@ func newDrainReason(d *client.Drain, reported map[string]struct{}) string {
 	return why
 }
 
+// drainFraction returns how much of a drain is done. Each thing that it waits for counts like a sandbox.
 func drainFraction(d *client.Drain) float64 {
-	done := d.Moved + d.Ended
-	return float64(done) / float64(max(1, done+d.Left))
+	done, left := d.Moved+d.Ended, d.Left+len(d.Waiting)
+	if left == 0 {
+		return 1
+	}
+	return float64(done) / float64(done+left)
 }
 
 // drainText formats the progress of a drain on one line.

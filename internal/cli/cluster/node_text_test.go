@@ -65,3 +65,19 @@ func TestNodeWithoutReportHasNoFreeDisk(t *testing.T) {
 		t.Errorf("free disk %q, want -", got)
 	}
 }
+
+func TestDrainFraction(t *testing.T) {
+	for _, tt := range []struct {
+		drain client.Drain
+		want  float64
+	}{
+		{client.Drain{Moved: 1, Left: 3}, 0.25},
+		{client.Drain{Moved: 3, Waiting: []string{"1 builds are in progress"}}, 0.75},
+		{client.Drain{Moved: 2, Ended: 1}, 1},
+		{client.Drain{}, 1},
+	} {
+		if got := drainFraction(&tt.drain); got != tt.want {
+			t.Errorf("%+v: %v, want %v", tt.drain, got, tt.want)
+		}
+	}
+}

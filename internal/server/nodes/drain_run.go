@@ -96,6 +96,7 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		return 1
 	}
 	here := ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
+	ns.drains.change(node, func(g *drainState) { g.left = len(here) })
 	var g errgroup.Group
 	g.SetLimit(max(1, d.MaxParallel))
 	for _, id := range here {
@@ -153,7 +154,7 @@ func (g *drainState) stuckReason(left []types.SandboxID, alone bool) string {
 func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.SandboxID, d types.NodeDrain, late bool) {
 	_, err := ns.migration.Move(ctx, id)
 	if err == nil {
-		ns.drains.change(node, func(g *drainState) { g.moved++; delete(g.failed, id) })
+		ns.drains.change(node, func(g *drainState) { g.moved++; g.left--; delete(g.failed, id) })
 		return
 	}
 	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) {
@@ -161,7 +162,7 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	}
 	if d.Force && (late || d.Deadline.IsZero() && isPermanent(err)) {
 		if err := ns.sandboxes.Kill(ctx, id); err == nil {
-			ns.drains.change(node, func(g *drainState) { g.ended++; delete(g.failed, id) })
+			ns.drains.change(node, func(g *drainState) { g.ended++; g.left--; delete(g.failed, id) })
 			return
 		}
 	}
