@@ -197,6 +197,12 @@ func (s *store) DeleteTemplate(context.Context, types.TemplateID) (types.Templat
 	return types.Template{}, s.refuse("templates are")
 }
 
+func (*store) RetainedImages(context.Context) (map[types.Project]map[string]int64, error) {
+	return map[types.Project]map[string]int64{}, nil
+}
+
+func (*store) PutRetainedImages(context.Context, types.Project, map[string]int64) error { return nil }
+
 func (s *store) UpdateNodeSettings(context.Context, types.NodeID, func(*types.NodeSettings) error) (types.NodeSettings, error) {
 	return types.NodeSettings{}, s.refuse("nodes are")
 }

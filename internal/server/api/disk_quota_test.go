@@ -84,10 +84,17 @@ func TestTemplatesStayWithinDiskQuota(t *testing.T) {
 		box := course.create(t, `{"templateID":"app"}`)
 		course.ok(t, "DELETE", "/v1/templates/app", "")
 		expectDisk(t, c, "while a sandbox uses the deleted template's image", 4<<30+mib)
+		c.Restart(t, nil)
+		c.Join(t, c.Node)
+		course.handler = c.Handler()
+		expectDisk(t, c, "after a restart", 4<<30+mib)
 		course.ok(t, "DELETE", "/sandboxes/"+box, "")
 		go func() { _ = c.Templates.Run(t.Context()) }()
 		<-time.After(time.Minute + time.Second)
 		expectDisk(t, c, "after the sandbox", 0)
+		if retained, _ := c.Records.RetainedImages(t.Context()); len(retained) > 0 {
+			t.Errorf("the store still has %v", retained)
+		}
 	})
 }
 

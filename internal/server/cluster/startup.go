@@ -123,6 +123,9 @@ func (c *Cluster) AwaitUsage(ctx context.Context, p types.Project, user string) 
 	})
 }
 
+// UsageIncomplete reports whether a live node has not reported its sandboxes and VMs since the server started.
+func (c *Cluster) UsageIncomplete() bool { return c.Nodes.hasUncounted(time.Now()) }
+
 // AwaitNode waits until a node has reported its sandboxes, or has had time to do so since the server started. Call it before a change that
 // treats the node as dead if IsDown is true. Errors: ErrUnavailable.
 func (c *Cluster) AwaitNode(ctx context.Context, id types.NodeID) error {

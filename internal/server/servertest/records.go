@@ -34,6 +34,7 @@ type Records struct {
 	events    []cluster.Event
 	projects  map[types.Project]types.ProjectRecord
 	quotas    map[types.Project]types.Quota
+	retained  map[types.Project]map[string]int64
 	usage     []types.Usage
 	runs      []types.CountedRun
 	users     map[string]types.User
@@ -126,6 +127,26 @@ func (r *Records) DeleteTemplate(_ context.Context, id types.TemplateID) (types.
 	}
 	delete(r.templates, id)
 	return t, nil
+}
+
+// RetainedImages implements the server's storage interface.
+func (r *Records) RetainedImages(context.Context) (map[types.Project]map[string]int64, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return maps.Clone(r.retained), nil
+}
+
+// PutRetainedImages implements the server's storage interface.
+func (r *Records) PutRetainedImages(_ context.Context, p types.Project, sizes map[string]int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.retained == nil {
+		r.retained = make(map[types.Project]map[string]int64)
+	}
+	if r.retained[p] = sizes; len(sizes) == 0 {
+		delete(r.retained, p)
+	}
+	return nil
 }
 
 // Templates implements the server's storage interface.

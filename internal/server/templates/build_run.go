@@ -52,7 +52,7 @@ func (bd *builder) runBuilds(ctx context.Context) error {
 			g.Go(func() error { bd.runTask(ctx, next); return nil })
 		case now := <-tick.C:
 			bd.sweepAnnounced(ctx, now)
-			bd.metered.recount()
+			bd.metered.recount(ctx)
 		}
 	}
 }

@@ -22,6 +22,9 @@ type TemplateRecords interface {
 	UpdateTemplate(ctx context.Context, id types.TemplateID, change func(*types.Template) error) (types.Template, error)
 	DeleteTemplate(ctx context.Context, id types.TemplateID) (types.Template, error)
 	Templates(ctx context.Context) ([]types.Template, error)
+	// RetainedImages returns each project's images whose builds were deleted, with their sizes by digest.
+	RetainedImages(ctx context.Context) (map[types.Project]map[string]int64, error)
+	PutRetainedImages(ctx context.Context, p types.Project, sizes map[string]int64) error
 }
 
 // DefaultTemplate is the template of a sandbox that specifies none.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"sync"
 
@@ -31,6 +32,8 @@ type usage struct {
 	templates map[types.TemplateID]footprint
 	// images has the sizes of the images that the project has built, by digest. An image outlives its template while a snapshot or a sandbox uses it.
 	images map[string]int64
+	// retained has those of the images whose size no template records, and stored has them as they are in the store.
+	retained, stored map[string]int64
 	// diskBytes is what is counted in the quota.
 	diskBytes int64
 	// recordBytes is the size of the records in the store.
@@ -78,21 +81,29 @@ func (m *meteredRecords) load(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("count templates in quotas: %w", err)
 	}
+	retained, err := m.RetainedImages(ctx)
+	if err != nil {
+		return fmt.Errorf("count images in quotas: %w", err)
+	}
 	m.mu.Lock()
+	for p, sizes := range retained {
+		u := m.usageOf(p)
+		u.images, u.stored = sizes, sizes
+	}
 	for i := range all {
 		m.usageOf(all[i].Project).templates[all[i].ID] = footprintOf(&all[i])
 	}
 	m.mu.Unlock()
-	m.recount()
+	m.recount(ctx)
 	return nil
 }
 
 // recount releases the images whose last sandbox has exited.
-func (m *meteredRecords) recount() {
+func (m *meteredRecords) recount(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for p, u := range m.projects {
-		m.commit(p, m.measure(p, u.templates))
+		m.commit(ctx, p, m.measure(p, u.templates))
 	}
 }
 
@@ -118,7 +129,9 @@ func (m *meteredRecords) measure(p types.Project, templates map[types.TemplateID
 	}
 	unlisted := maps.Clone(known)
 	maps.DeleteFunc(unlisted, func(digest string, _ int64) bool { return next.images[digest] > 0 })
-	if len(unlisted) > 0 {
+	if len(unlisted) > 0 && m.cluster.UsageIncomplete() { // a node that has not reported yet may use them
+		maps.Copy(next.images, unlisted)
+	} else if len(unlisted) > 0 {
 		first, _ := cluster.Bounds()
 		m.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
 			if size := unlisted[e.Sandbox.ImageDigest]; size > 0 && e.Sandbox.Project == p && !e.Sandbox.State.Ended() {
@@ -130,11 +143,26 @@ func (m *meteredRecords) measure(p types.Project, templates map[types.TemplateID
 	for _, size := range next.images {
 		next.diskBytes += size
 	}
+	next.retained = maps.Clone(next.images)
+	for _, f := range templates {
+		for digest, size := range f.images {
+			if size > 0 {
+				delete(next.retained, digest)
+			}
+		}
+	}
 	return next
 }
 
-// commit replaces a project's usage. It requires mu.
-func (m *meteredRecords) commit(p types.Project, next *usage) {
+// commit replaces a project's usage, and stores its retained images so that they still count after a restart. It requires mu.
+func (m *meteredRecords) commit(ctx context.Context, p types.Project, next *usage) {
+	if next.stored = m.usageOf(p).stored; !maps.Equal(next.stored, next.retained) {
+		if err := m.PutRetainedImages(context.WithoutCancel(ctx), p, next.retained); err != nil { // the next recount retries
+			m.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "retained images not recorded", slog.String("project", p.String()), cluster.ErrAttr(err))
+		} else {
+			next.stored = next.retained
+		}
+	}
 	m.cluster.Quotas.ForceChargeDisk(p, next.diskBytes-m.usageOf(p).diskBytes)
 	m.projects[p] = next
 }
@@ -179,12 +207,12 @@ func (m *meteredRecords) checkCount(t *types.Template) error {
 }
 
 // finish counts a write if it may have been stored, and releases its reservation. w may be nil. It requires mu.
-func (m *meteredRecords) finish(w *write, stored bool) {
+func (m *meteredRecords) finish(ctx context.Context, w *write, stored bool) {
 	if w == nil {
 		return
 	}
 	if stored {
-		m.commit(w.project, w.next)
+		m.commit(ctx, w.project, w.next)
 	}
 	w.release()
 }
@@ -200,7 +228,7 @@ func (m *meteredRecords) CreateTemplate(ctx context.Context, t types.Template) e
 	if err == nil {
 		err = m.TemplateRecords.CreateTemplate(context.WithoutCancel(ctx), t) // a canceled write could be stored and not counted
 	}
-	m.finish(w, err == nil || errors.Is(err, store.ErrUnconfirmed))
+	m.finish(ctx, w, err == nil || errors.Is(err, store.ErrUnconfirmed))
 	return err
 }
 
@@ -210,13 +238,13 @@ func (m *meteredRecords) UpdateTemplate(ctx context.Context, id types.TemplateID
 	defer m.mu.Unlock()
 	var w *write
 	t, err := m.TemplateRecords.UpdateTemplate(context.WithoutCancel(ctx), id, func(t *types.Template) (err error) {
-		m.finish(w, false) // of an earlier attempt
+		m.finish(ctx, w, false) // of an earlier attempt
 		if err = change(t); err == nil {
 			w, err = m.admit(t)
 		}
 		return err
 	})
-	m.finish(w, err == nil || errors.Is(err, store.ErrUnconfirmed))
+	m.finish(ctx, w, err == nil || errors.Is(err, store.ErrUnconfirmed))
 	return t, err
 }
 
@@ -228,7 +256,7 @@ func (m *meteredRecords) DeleteTemplate(ctx context.Context, id types.TemplateID
 	if err == nil {
 		templates := m.usageOf(t.Project).templates
 		delete(templates, id)
-		m.commit(t.Project, m.measure(t.Project, templates))
+		m.commit(ctx, t.Project, m.measure(t.Project, templates))
 	}
 	return t, err
 }
