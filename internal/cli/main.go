@@ -138,6 +138,7 @@ func root(a *command.App) *cobra.Command {
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return &command.UsageError{Err: fmt.Errorf("%w; see `%s --help`", config.FlagError(err), c.CommandPath())}
 	})
+	root.SetGlobalNormalizationFunc(resolveFlagAlias)
 	a.Flags(root)
 	root.AddCommand(versionCommand(a), bench.Command(a))
 	root.AddCommand(daemoncmd.Commands(a)...)

@@ -273,7 +273,7 @@ func TestBuildRejectsInvalidInput(t *testing.T) {
 		{[]string{"-n", "a", empty}, "has no Dockerfile and no e2b.Dockerfile"},
 		{[]string{"-n", "a", bad}, bad + "/Dockerfile: Dockerfile, line 2: COPY --from=b"},
 		{[]string{"-n", "a", missing}, `line 3: "nope": no such file`},
-		{[]string{"-n", "a", "--cpu", "-1", missing}, `--cpu: value "-1"`},
+		{[]string{"-n", "a", "--cpu", "-1", missing}, `--cpus: value "-1"`},
 		{[]string{"-n", "a", "--memory", "x", missing}, `size "x"`},
 		{[]string{"-n", "a", "--build-arg", "x", missing}, "expected KEY=VALUE"},
 		{[]string{"-n", "a", "--context", filepath.Join(empty, "nope"), missing}, "build context"},

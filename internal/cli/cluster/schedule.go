@@ -60,7 +60,7 @@ func (nc nodeCommands) scheduleExplain() *cobra.Command {
 			"Eligible nodes are listed first, best first, followed by the others with the reason. A real create\n" +
 			"compares a random sample of the eligible nodes.",
 		Example: "  cloister schedule explain --template base\n" +
-			"  cloister schedule explain -t base --cpu 4 --memory 8GiB --selector 'zone in (eu,us),!spot'",
+			"  cloister schedule explain -t base --cpus 4 --memory 8GiB --selector 'zone in (eu,us),!spot'",
 		Args: command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
 			req, err := f.request()

@@ -28,7 +28,7 @@ func (p *cpuFlag) Set(text string) error {
 // MaxCPUs is a sanity limit, far above any real host.
 const MaxCPUs = 1 << 20
 
-// CPUVar adds the --cpu flag.
+// CPUVar adds the --cpus flag.
 func CPUVar(f *pflag.FlagSet, at *float64, usage string) {
-	f.Var((*cpuFlag)(at), "cpu", usage)
+	f.Var((*cpuFlag)(at), "cpus", usage+"; alias: --cpu")
 }

@@ -38,7 +38,7 @@ func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req 
 			}
 		}
 		if !(cpu >= 0 && cpu <= command.MaxCPUs) {
-			return &command.UsageError{Err: fmt.Errorf("--cpu %v: must be a number of CPUs, such as 8 or 0.5, or 0 for no limit", cpu)}
+			return &command.UsageError{Err: fmt.Errorf("--cpus %v: must be a number of CPUs, such as 8 or 0.5, or 0 for no limit", cpu)}
 		}
 		memoryBytes, err := command.ParseSize("--memory", memory)
 		if err != nil {
@@ -49,14 +49,14 @@ func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req 
 			return err
 		}
 		given("sandboxes", &req.Sandboxes, sandboxes)
-		given("cpu", &req.MilliCPU, int64(math.Round(cpu*1000)))
+		given("cpus", &req.MilliCPU, int64(math.Round(cpu*1000)))
 		given("memory", &req.MemoryBytes, memoryBytes)
 		given("disk", &req.DiskBytes, diskBytes)
 		given("creates-per-minute", &req.CreatesPerMinute, creates)
 		return set(c, args[0], req)
 	}
 	c.Flags().Int64Var(&sandboxes, "sandboxes", 0, "allow at most `N` running sandboxes")
-	c.Flags().Float64Var(&cpu, "cpu", 0, "total `CORES` of running sandboxes")
+	c.Flags().Float64Var(&cpu, "cpus", 0, "total `CORES` of running sandboxes; alias: --cpu")
 	c.Flags().StringVar(&memory, "memory", "", "total memory `SIZE` of running sandboxes, such as 16GiB")
 	c.Flags().StringVar(&disk, "disk", "", "total disk `SIZE` of running and paused sandboxes, such as 100GiB")
 	c.Flags().Int64Var(&creates, "creates-per-minute", 0, "allow at most `N` creates and forks in any 60 seconds")

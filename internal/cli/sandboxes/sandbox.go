@@ -134,7 +134,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 		command.Row(w, "reason", s.Reason)
 	}
 	command.Row(w, "node", nodes.WithID(s.NodeID))
-	command.Row(w, "cpu", command.CPUs(s.Resources.MilliCPU))
+	command.Row(w, "cpus", command.CPUs(s.Resources.MilliCPU))
 	command.Row(w, "memory", command.Size(s.Resources.MemoryBytes))
 	command.Row(w, "disk", command.Size(s.Resources.DiskBytes))
 	command.Row(w, "started", s.StartedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.StartedAt)+")")

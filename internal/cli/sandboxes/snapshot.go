@@ -110,7 +110,7 @@ func snapshotDetail(w io.Writer, s client.Snapshot) {
 	command.Row(w, "sandbox", command.OrDash(s.SandboxID))
 	command.Row(w, "kind", s.Kind)
 	command.Row(w, "size", command.Size(s.Bytes))
-	command.Row(w, "cpu", command.CPUs(s.Resources.MilliCPU))
+	command.Row(w, "cpus", command.CPUs(s.Resources.MilliCPU))
 	command.Row(w, "memory", command.Size(s.Resources.MemoryBytes))
 	command.Row(w, "disk", command.Size(s.Resources.DiskBytes))
 	command.Row(w, "created", s.CreatedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.CreatedAt)+")")

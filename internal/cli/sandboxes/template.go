@@ -126,7 +126,7 @@ func templateDetail(w io.Writer, t client.Template) {
 	if t.SourceSandbox != "" {
 		command.Row(w, "source sandbox", t.SourceSandbox)
 	}
-	command.Row(w, "cpu", command.CPUs(b.Resources.MilliCPU))
+	command.Row(w, "cpus", command.CPUs(b.Resources.MilliCPU))
 	command.Row(w, "memory", command.SizeOrDash(b.Resources.MemoryBytes))
 	command.Row(w, "disk", command.SizeOrDash(b.Resources.DiskBytes))
 	command.Row(w, "user", command.OrDash(b.Guest.User))

@@ -24,7 +24,7 @@ func Commands(a *command.App) []*cobra.Command {
 	return []*cobra.Command{command.Group(&cobra.Command{
 		Use:   "workshop",
 		Short: "Manage workshops: one sandbox or VM per participant",
-		Example: "  cloister workshop create python --places 30 --until 17:00\n" +
+		Example: "  cloister workshop create python --seats 30 --until 17:00\n" +
 			"  cloister workshop create python --roster class.csv --until 17:00 --instructions task.md\n" +
 			"  cloister workshop show python",
 	}, c.create(), c.list(), c.show(), c.look(), c.invite(), c.link(), c.change(), c.extend(), c.reset(), c.remove(), c.end())}
@@ -88,7 +88,7 @@ func detail(w io.Writer, s *client.Workshop) {
 	command.Row(w, "name", s.Name)
 	command.Row(w, "id", s.ID)
 	command.Row(w, "source", source(s))
-	command.Row(w, "places", fmt.Sprintf("%d of %d taken", s.Taken, s.Places))
+	command.Row(w, "seats", fmt.Sprintf("%d of %d taken", s.Taken, s.Places))
 	command.Row(w, "ends", s.Deadline.Local().Format(time.DateTime)+" ("+command.In(s.Deadline)+")")
 	command.Row(w, "deleted", s.DeleteAt.Local().Format(time.DateTime)+" ("+command.In(s.DeleteAt)+")")
 	if len(s.Participants) == 0 {

@@ -31,7 +31,7 @@ func (wc commands) create() *cobra.Command {
 		Long: "Create a workshop and print its invitation links.\n\n" +
 			"Each participant gets one sandbox or VM, and returns to the same one on every visit. They stop at\n" +
 			"the deadline, and are deleted after the grace period.",
-		Example: "  cloister workshop create python --places 30 --until 17:00\n" +
+		Example: "  cloister workshop create python --seats 30 --until 17:00\n" +
 			"  cloister workshop create linux --image debian --roster class.csv --until 2h -o csv > links.csv",
 		Args: command.Exactly(1, "a name such as python"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -57,7 +57,7 @@ func (wc commands) create() *cobra.Command {
 	f.IntVar(&req.CPUs, "cpus", 0, "`number` of vCPUs per VM (default 2)")
 	f.StringVar(&from.memory, "memory", "", "memory `size` per VM, such as 4GiB (default 2GiB)")
 	f.StringVar(&from.disk, "disk", "", "disk `size` per VM, such as 40GiB (default: 10GiB, or the image's size if larger)")
-	f.IntVar(&req.Places, "places", 0, "maximum `number` of participants (default: the size of the roster)")
+	f.IntVar(&req.Places, "seats", 0, "maximum `number` of participants (default: the size of the roster); alias: --places")
 	f.StringVar(&from.until, "until", "", "`deadline`, such as 17:00, 2h or '2025-01-31 17:00'")
 	_ = c.MarkFlagRequired("until") // the flag is defined above
 	f.StringVar(&from.grace, "grace", "", "time between the deadline and deletion, such as 2h or 7d (default 1d)")

@@ -20,7 +20,7 @@ func (wc commands) invite() *cobra.Command {
 		Short: "Add participants and print their links",
 		Long: "Add participants and print their links.\n\n" +
 			"Participants who are already in the workshop are skipped, so you can pass an extended copy of the\n" +
-			"original roster. The number of places grows if needed.",
+			"original roster. The number of seats grows if needed.",
 		Example:           "  cloister workshop invite python 'Jürgen Groß' 'Ada Lovelace'\n  cloister workshop invite python --roster class.csv -o csv > late.csv",
 		Args:              command.OneOrMore("arguments: a workshop, then names or --roster"),
 		ValidArgsFunction: wc.Complete(1, names),
@@ -64,7 +64,7 @@ func (wc commands) link() *cobra.Command {
 		Short: "Replace participants' links, or the shared link",
 		Long: "Replace participants' links, or the shared link.\n\n" +
 			"The new links lead to the same sandboxes or VMs, and the old links stop working. Without\n" +
-			"participants, this creates a shared link that anyone can use to join while places are free.",
+			"participants, this creates a shared link that anyone can use to join while seats are free.",
 		Example: "  cloister workshop link python 3\n" +
 			"  cloister workshop link python",
 		Args:              command.OneOrMore("arguments: a workshop, then participant numbers from `workshop show`"),
@@ -150,8 +150,8 @@ func (wc commands) change() *cobra.Command {
 	req, instructions := client.UpdateWorkshopRequest{}, ""
 	c := &cobra.Command{
 		Use:               "change NAME",
-		Short:             "Change a workshop's number of places or instructions",
-		Example:           "  cloister workshop change python --places 40",
+		Short:             "Change a workshop's number of seats or instructions",
+		Example:           "  cloister workshop change python --seats 40",
 		Args:              command.Exactly(1, "one workshop"),
 		ValidArgsFunction: wc.Complete(1, names),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -164,7 +164,7 @@ func (wc commands) change() *cobra.Command {
 				req.Instructions = &said
 			}
 			if req == (client.UpdateWorkshopRequest{}) {
-				return &command.UsageError{Err: fmt.Errorf("workshop change %s: --places or --instructions is required", args[0])}
+				return &command.UsageError{Err: fmt.Errorf("workshop change %s: --seats or --instructions is required", args[0])}
 			}
 			cn, err := wc.Target.Connect()
 			if err != nil {
@@ -175,12 +175,12 @@ func (wc commands) change() *cobra.Command {
 				return cn.Check(err)
 			}
 			return wc.Print(s, func(w io.Writer) {
-				command.Row(w, s.Name, fmt.Sprintf("%d of %d places taken", s.Taken, s.Places), "ends", s.Deadline.Local().Format(time.DateTime))
+				command.Row(w, s.Name, fmt.Sprintf("%d of %d seats taken", s.Taken, s.Places), "ends", s.Deadline.Local().Format(time.DateTime))
 			})
 		},
 	}
 	f := c.Flags()
-	f.IntVar(&req.Places, "places", 0, "maximum `number` of participants")
+	f.IntVar(&req.Places, "seats", 0, "maximum `number` of participants; alias: --places")
 	f.StringVar(&instructions, "instructions", "", "new Markdown `file` to show to participants")
 	return c
 }

@@ -216,7 +216,7 @@ function Change({ workshop, close }: { workshop: Workshop; close: () => void }) 
         },
         { name: 'places', label: t.workshops.seats, value: String(workshop.places) },
       ]}
-      command={values => shell`cloister workshop change ${workshop.name} --places ${values.places ?? ''} --instructions task.md`}
+      command={values => shell`cloister workshop change ${workshop.name} --seats ${values.places ?? ''} --instructions task.md`}
       run={values =>
         unwrap(
           api.PATCH('/v1/workshops/{id}', {

@@ -82,7 +82,7 @@ export function Workshops() {
         <Empty
           title={t.workshops.none}
           hint={t.workshops.noneHint}
-          command="cloister workshop create python --places 30 --until 17:00"
+          command="cloister workshop create python --seats 30 --until 17:00"
         />
       }
     >
@@ -151,7 +151,7 @@ function New({ close }: { close: () => void }) {
         const [kind = '', name = ''] = (values.from ?? '').split(' ')
         return (
           `cloister workshop create ${quote(values.name || 'NAME')}${name && name !== 'base' ? ` --${kind} ${quote(name)}` : ''}` +
-          `${values.places ? ` --places ${quote(values.places)}` : ''}${values.people?.trim() ? ' --roster people.csv' : ''}` +
+          `${values.places ? ` --seats ${quote(values.places)}` : ''}${values.people?.trim() ? ' --roster people.csv' : ''}` +
           `${values.task?.trim() ? ' --instructions task.md' : ''} --until ${untilOf(values)}`
         )
       }}

@@ -14,7 +14,7 @@ import { t } from '../../text'
 type More = { cpu: string; memory: string; network: string; name: string; volume: string; path: string }
 
 const flagsOf = (more: More) => [
-  more.cpu && `--cpu ${quote(numberArgument(more.cpu))}`,
+  more.cpu && `--cpus ${quote(numberArgument(more.cpu))}`,
   more.memory && `--memory ${quote(sizeArgument(more.memory))}`,
   more.network && `--network ${quote(more.network)}`,
   more.network && more.name && `--name ${quote(more.name.trim())}`,

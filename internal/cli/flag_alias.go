@@ -1,0 +1,14 @@
+package cli
+
+import "github.com/spf13/pflag"
+
+// resolveFlagAlias maps the released names of renamed flags to their current ones, in every command.
+func resolveFlagAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	switch name {
+	case "cpu":
+		return "cpus"
+	case "places":
+		return "seats"
+	}
+	return pflag.NormalizedName(name)
+}
