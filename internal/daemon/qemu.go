@@ -16,7 +16,8 @@ import (
 func (d *daemon) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
 	tools, err := n.vms.Tools()
 	if err != nil {
-		return nil //nolint:nilerr // already logged
+		cfg.LacksEngine(types.EngineQEMU.NodeCapability(), err)
+		return nil
 	}
 	first, err := d.binaries.agent(ctx)
 	if err != nil {
@@ -28,6 +29,7 @@ func (d *daemon) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Conf
 	})
 	if err != nil {
 		d.log.InfoContext(ctx, "the qemu sandbox engine is unavailable on this node", slog.Any("err", err))
+		cfg.LacksEngine(types.EngineQEMU.NodeCapability(), err)
 		return nil
 	}
 	caps := e.Caps()

@@ -49,7 +49,8 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 	d.closers = append(d.closers, func() error { n.vms.Close(); return nil })
 	tools, err := n.vms.Tools()
 	if err != nil {
-		return nil //nolint:nilerr // the node runs without VMs; already logged
+		cfg.LacksEngine(vms.EngineName, err)
+		return nil // the node runs without VMs
 	}
 	cfg.Engines = append(cfg.Engines, engine.Caps{Name: vms.EngineName, Version: tools.Version, Capabilities: []string{string(tools.Accel)}})
 	labels := map[string]string{vms.LabelAccel: string(tools.Accel), vms.LabelNetworks: "true"}

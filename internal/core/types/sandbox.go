@@ -136,6 +136,8 @@ type Node struct {
 	Architecture string    `json:"architecture"`
 	Kernel       string    `json:"kernel"`
 	Engines      []string  `json:"engines"`
+	// MissingEngines has the reason for each optional engine that the node lacks.
+	MissingEngines map[string]string `json:"missing_engines,omitempty"`
 	// EngineVersions maps each engine to its version.
 	EngineVersions map[string]string `json:"engine_versions,omitempty"`
 	Labels         map[string]string `json:"labels,omitempty"`

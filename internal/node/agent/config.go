@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,6 +27,8 @@ type Config struct {
 	Labels                              map[string]string
 	// Engines are the node's additional engines.
 	Engines []engine.Caps
+	// MissingEngines has the reason for each additional engine that the node lacks.
+	MissingEngines map[string]string
 	// Address returns the HOST:PORT at which other members can currently reach the node, or "" if they cannot dial it. It may be nil.
 	Address func() string
 	// CPUFeatures and Machine are the host's CPU flags and its resources before overcommit and reserve. Default: read from the kernel.
@@ -190,4 +193,12 @@ func orDefault[T comparable](v *T, d T) {
 	if *v == zero {
 		*v = d
 	}
+}
+
+// LacksEngine records why the node cannot offer an engine.
+func (c *Config) LacksEngine(name string, why error) {
+	if c.MissingEngines == nil {
+		c.MissingEngines = make(map[string]string)
+	}
+	c.MissingEngines[name] = strings.ToValidUTF8(why.Error(), "?")
 }

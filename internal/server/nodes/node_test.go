@@ -249,3 +249,14 @@ func TestBreaker(t *testing.T) {
 		}
 	})
 }
+
+func TestMissingEngineNamesTheCause(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	c.Node.MissingEngines = map[string]string{"qemu-sandbox": "no kernel in /boot\ninstall one"}
+	c.Join(t, c.Node)
+	req := servertest.MinuteRequest()
+	req.Metadata = map[string]string{types.KeyEngine: "qemu"}
+	if _, err := c.Sandboxes.Create(t.Context(), req); err == nil || !strings.Contains(err.Error(), "node-aaaaaa cannot run QEMU: no kernel in /boot; install one") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -8,7 +8,9 @@ import (
 	"log/slog"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/cloister-dev/cloister/internal/core/cputime"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -18,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
+	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
 var _ nodev1connect.NodeServiceHandler = (*Manager)(nil)
@@ -65,6 +68,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		Address: w.GetAddress(), CPUFeatures: w.GetCpuFeatures(), Machine: wire.ResourcesFromWire(w.GetMachine()), SecurityLevel: int(w.GetRights()),
 	}
 	n.Name = cmp.Or(n.Name, string(n.ID))
+	n.MissingEngines = missingEngines(w.GetMissingEngines())
 	for _, e := range w.GetEngines() {
 		n.Engines = append(n.Engines, e.GetName())
 		if e.GetVersion() != "" {
@@ -75,6 +79,21 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		}
 	}
 	return n, nil
+}
+
+// missingEngines shortens a node's reasons to one line each, because they appear in errors.
+func missingEngines(reported map[string]string) (out map[string]string) {
+	for _, name := range []string{vms.EngineName, types.EngineQEMU.NodeCapability()} {
+		why := strings.FieldsFunc(reported[name], unicode.IsControl)
+		if len(why) == 0 {
+			continue
+		}
+		if out == nil {
+			out = make(map[string]string)
+		}
+		out[name] = fmt.Sprintf("%.300s", strings.Join(why, "; "))
+	}
+	return out
 }
 
 // heartbeat records a node's heartbeat and emits an event if its disk pressure changed. It reports whether the node was down.

@@ -18,6 +18,8 @@ type Node struct {
 	Labels   map[string]string
 	Taints   []types.Taint
 	Engines  []string
+	// MissingEngines has the reasons for the engines that it lacks.
+	MissingEngines map[string]string
 	// Compat has the properties that a checkpoint must be compatible with.
 	Compat *types.Compatibility
 	// Images has the digests of the node's images and the IDs of its checkpoints.

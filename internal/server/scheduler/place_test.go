@@ -88,7 +88,7 @@ func TestPlaceRejectionReasons(t *testing.T) {
 		tooLarge bool
 	}{
 		{"state", func(n *Node) { n.State = types.NodeDraining }, nil, "node a is draining", false},
-		{"engine", nil, func(r *Request) { r.Engine = "qemu" }, "node a lacks the engine", false},
+		{"engine", nil, func(r *Request) { r.Engine = "qemu" }, "node a cannot run QEMU: run `cloister doctor` on it for the cause", false},
 		{"label", nil, func(r *Request) { r.Selector = selector("gpu=1") }, "node a does not match the selector gpu=1", false},
 		{
 			"too large", nil, func(r *Request) { r.Resources.MemoryBytes = 17 * gib },

@@ -20,7 +20,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	case n.State != types.NodeReady:
 		v.Rejection = NotReady
 	case !n.hasEngine(r.Engine):
-		v.Rejection = NoEngine
+		v.Rejection, v.Missing = NoEngine, n.MissingEngines[r.Engine]
 	case !n.Compat.CanRestore(r.MadeOn):
 		v.Rejection, v.Compat, v.MadeOn = Incompatible, n.Compat, r.MadeOn
 	case lacks:

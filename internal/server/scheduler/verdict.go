@@ -61,7 +61,7 @@ type Verdict struct {
 	Want      types.Resources
 	Free      types.Resources
 	Limit     types.Resources
-	// Missing is the selector condition that failed, for NoLabel.
+	// Missing is the selector condition that failed, for NoLabel, or the node's reason for NoEngine.
 	Missing string
 	// Taint is the untolerated taint, for Tainted.
 	Taint *types.Taint
@@ -97,7 +97,7 @@ func (v Verdict) Reason() string {
 	case NotReady:
 		return "is " + string(v.State)
 	case NoEngine:
-		return "lacks the engine"
+		return "cannot run QEMU: " + cmp.Or(v.Missing, "run `cloister doctor` on it for the cause")
 	case NoLabel:
 		return "does not match the selector " + v.Missing
 	case TooLarge:

@@ -37,6 +37,8 @@ type Node struct {
 	// EngineVersion and CPUFeatures are sent at registration.
 	EngineVersion string
 	CPUFeatures   []string
+	// MissingEngines has the reasons for the engines that it lacks.
+	MissingEngines map[string]string
 	// Machines means that it also has the engine that runs sandboxes in VMs.
 	Machines bool
 	// VMs means that it accepts VMs.

@@ -50,8 +50,10 @@ type RegisterRequest struct {
 	Rights int32 `protobuf:"varint,15,opt,name=rights,proto3" json:"rights,omitempty"`
 	// The prefixes from the node's last SetNetworks, for a server that was restored from a backup. Nodes before 0.3 send none.
 	NetworkPrefixes []string `protobuf:"bytes,16,rep,name=network_prefixes,json=networkPrefixes,proto3" json:"network_prefixes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Why the node lacks an optional engine, by the name that it would have in engines.
+	MissingEngines map[string]string `protobuf:"bytes,17,rep,name=missing_engines,json=missingEngines,proto3" json:"missing_engines,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RegisterRequest) Reset() {
@@ -192,6 +194,13 @@ func (x *RegisterRequest) GetRights() int32 {
 func (x *RegisterRequest) GetNetworkPrefixes() []string {
 	if x != nil {
 		return x.NetworkPrefixes
+	}
+	return nil
+}
+
+func (x *RegisterRequest) GetMissingEngines() map[string]string {
+	if x != nil {
+		return x.MissingEngines
 	}
 	return nil
 }
@@ -838,7 +847,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x05\n" +
+	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x06\n" +
 	"\x0fRegisterRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -857,8 +866,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\vreplica_ids\x18\x0e \x03(\tR\n" +
 	"replicaIds\x12\x16\n" +
 	"\x06rights\x18\x0f \x01(\x05R\x06rights\x12)\n" +
-	"\x10network_prefixes\x18\x10 \x03(\tR\x0fnetworkPrefixes\x1a9\n" +
+	"\x10network_prefixes\x18\x10 \x03(\tR\x0fnetworkPrefixes\x12U\n" +
+	"\x0fmissing_engines\x18\x11 \x03(\v2,.node.v1.RegisterRequest.MissingEnginesEntryR\x0emissingEngines\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13MissingEnginesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
 	"\x06Engine\x12\x12\n" +
@@ -930,7 +943,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_node_v1_node_proto_goTypes = []any{
 	(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
 	(*Engine)(nil),                // 1: node.v1.Engine
@@ -942,36 +955,38 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*Change)(nil),                // 7: node.v1.Change
 	(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
 	nil,                           // 9: node.v1.RegisterRequest.LabelsEntry
-	(*v1.Resources)(nil),          // 10: agent.v1.Resources
-	(*v1.Load)(nil),               // 11: agent.v1.Load
-	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
-	(*v1.Sandbox)(nil),            // 13: agent.v1.Sandbox
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	nil,                           // 10: node.v1.RegisterRequest.MissingEnginesEntry
+	(*v1.Resources)(nil),          // 11: agent.v1.Resources
+	(*v1.Load)(nil),               // 12: agent.v1.Load
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*v1.Sandbox)(nil),            // 14: agent.v1.Sandbox
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	1,  // 0: node.v1.RegisterRequest.engines:type_name -> node.v1.Engine
-	10, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources
+	11, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources
 	9,  // 2: node.v1.RegisterRequest.labels:type_name -> node.v1.RegisterRequest.LabelsEntry
-	10, // 3: node.v1.RegisterRequest.machine:type_name -> agent.v1.Resources
-	7,  // 4: node.v1.ReportRequest.changes:type_name -> node.v1.Change
-	11, // 5: node.v1.ReportRequest.load:type_name -> agent.v1.Load
-	12, // 6: node.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
-	4,  // 7: node.v1.ReportRequest.uses:type_name -> node.v1.GuestUse
-	5,  // 8: node.v1.ReportRequest.volume_copies:type_name -> node.v1.VolumeCopy
-	12, // 9: node.v1.VolumeCopy.time:type_name -> google.protobuf.Timestamp
-	12, // 10: node.v1.Change.time:type_name -> google.protobuf.Timestamp
-	13, // 11: node.v1.Change.sandbox:type_name -> agent.v1.Sandbox
-	14, // 12: node.v1.ReportResponse.decides:type_name -> google.protobuf.Duration
-	6,  // 13: node.v1.ReportResponse.refusals:type_name -> node.v1.Refusal
-	0,  // 14: node.v1.NodeService.Register:input_type -> node.v1.RegisterRequest
-	3,  // 15: node.v1.NodeService.Report:input_type -> node.v1.ReportRequest
-	2,  // 16: node.v1.NodeService.Register:output_type -> node.v1.RegisterResponse
-	8,  // 17: node.v1.NodeService.Report:output_type -> node.v1.ReportResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	11, // 3: node.v1.RegisterRequest.machine:type_name -> agent.v1.Resources
+	10, // 4: node.v1.RegisterRequest.missing_engines:type_name -> node.v1.RegisterRequest.MissingEnginesEntry
+	7,  // 5: node.v1.ReportRequest.changes:type_name -> node.v1.Change
+	12, // 6: node.v1.ReportRequest.load:type_name -> agent.v1.Load
+	13, // 7: node.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
+	4,  // 8: node.v1.ReportRequest.uses:type_name -> node.v1.GuestUse
+	5,  // 9: node.v1.ReportRequest.volume_copies:type_name -> node.v1.VolumeCopy
+	13, // 10: node.v1.VolumeCopy.time:type_name -> google.protobuf.Timestamp
+	13, // 11: node.v1.Change.time:type_name -> google.protobuf.Timestamp
+	14, // 12: node.v1.Change.sandbox:type_name -> agent.v1.Sandbox
+	15, // 13: node.v1.ReportResponse.decides:type_name -> google.protobuf.Duration
+	6,  // 14: node.v1.ReportResponse.refusals:type_name -> node.v1.Refusal
+	0,  // 15: node.v1.NodeService.Register:input_type -> node.v1.RegisterRequest
+	3,  // 16: node.v1.NodeService.Report:input_type -> node.v1.ReportRequest
+	2,  // 17: node.v1.NodeService.Register:output_type -> node.v1.RegisterResponse
+	8,  // 18: node.v1.NodeService.Report:output_type -> node.v1.ReportResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -985,7 +1000,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
