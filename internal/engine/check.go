@@ -138,9 +138,9 @@ func (s Spec) checkLimits() error {
 	case l.MilliCPU <= 0 || l.MilliCPU > maxMilliCPU:
 		return errdefs.Invalidf("sandbox %s: CPU limit of %d millicores must be between 1 and %d", s.ID, l.MilliCPU, maxMilliCPU)
 	case l.MemoryBytes < minMemoryBytes:
-		return errdefs.Invalidf("sandbox %s: memory limit of %d bytes must be at least %d", s.ID, l.MemoryBytes, minMemoryBytes)
+		return errdefs.Invalidf("sandbox %s: memory limit of %s must be at least %s", s.ID, types.FormatBytes(l.MemoryBytes), types.FormatBytes(minMemoryBytes))
 	case l.DiskBytes < minDiskBytes:
-		return errdefs.Invalidf("sandbox %s: disk limit of %d bytes must be at least %d", s.ID, l.DiskBytes, minDiskBytes)
+		return errdefs.Invalidf("sandbox %s: disk limit of %s must be at least %s", s.ID, types.FormatBytes(l.DiskBytes), types.FormatBytes(minDiskBytes))
 	}
 	return nil
 }

@@ -211,7 +211,7 @@ func (f *FirstBoot) Check() error {
 	case len(f.SSHKeys) > maxSSHKeys:
 		return errdefs.Invalidf("%d SSH keys: expected at most %d", len(f.SSHKeys), maxSSHKeys)
 	case len(f.UserData) > maxUserData:
-		return errdefs.Invalidf("user data of %d bytes: expected at most %d", len(f.UserData), maxUserData)
+		return errdefs.Invalidf("user data of %d bytes: expected at most %s", len(f.UserData), FormatBytes(maxUserData))
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ const minVolumeBytes = 16 << 20
 func CheckVolumeSize(size int64) error {
 	switch {
 	case size < 1<<20:
-		return errdefs.Invalidf("size of %d bytes: expected a number with its unit, as in 512MiB", size)
+		return errdefs.Invalidf("size of %s: expected a number with its unit, as in 512MiB", FormatBytes(size))
 	case size < minVolumeBytes:
 		return errdefs.Invalidf("size of %s: expected at least %s", FormatBytes(size), FormatBytes(minVolumeBytes))
 	}

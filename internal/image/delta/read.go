@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -217,7 +218,7 @@ func (r *reading) link(name string) (*inode, error) {
 // contents hashes a file and spools it, unless an earlier layer has the same data under the same name.
 func (r *reading) contents(n *inode, body io.Reader, old *inode) error {
 	if n.size > math.MaxInt64-r.bytes || r.bytes+n.size > r.limits.Bytes {
-		return errdefs.Invalidf("the sandbox's changes have more than %d bytes in total", r.limits.Bytes)
+		return errdefs.Invalidf("the sandbox's changes have more than %s in total", types.FormatBytes(r.limits.Bytes))
 	}
 	r.bytes += n.size
 	if n.size <= smallFile {

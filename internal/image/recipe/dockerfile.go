@@ -16,6 +16,7 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/shell"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
@@ -76,7 +77,7 @@ type Options struct {
 // /home/user. Errors are ErrInvalid and include the line number.
 func ParseDockerfile(text []byte, opt Options) (*Dockerfile, error) {
 	if len(text) > MaxDockerfile {
-		return nil, errdefs.Invalidf("Dockerfile of %d bytes: expected at most %d", len(text), MaxDockerfile)
+		return nil, errdefs.Invalidf("Dockerfile of %d bytes: expected at most %s", len(text), types.FormatBytes(MaxDockerfile))
 	}
 	text, err := textfile.Decode(text)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 const (
@@ -225,7 +226,7 @@ func (t *Tree) set(dir *Node, name string, n *Node) error {
 // charge counts the bytes of a file that is about to be added.
 func (t *Tree) charge(size int64) error {
 	if size < 0 || size > math.MaxInt64-t.bytes || t.bytes+size > t.limits.Bytes {
-		return errdefs.Invalidf("the image's files have more than %d bytes in total", t.limits.Bytes)
+		return errdefs.Invalidf("the image's files have more than %s in total", types.FormatBytes(t.limits.Bytes))
 	}
 	t.bytes += size
 	return nil

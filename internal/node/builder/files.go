@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -208,7 +209,7 @@ func checkArchive(file io.Reader) error {
 		return errdefs.Invalidf("the file is damaged: %v", err)
 	}
 	if limited.N <= 0 {
-		return errdefs.Invalidf("the file unpacks to more than %d bytes", int64(maxUnpacked))
+		return errdefs.Invalidf("the file unpacks to more than %s", types.FormatBytes(maxUnpacked))
 	}
 	return nil
 }

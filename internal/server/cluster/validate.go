@@ -42,7 +42,7 @@ func CheckMetadata(m map[string]string) error {
 		total += len(k) + len(v)
 	}
 	if total > maxMetadataBytes {
-		return errdefs.Invalidf("metadata has %d bytes in total: the limit is %d", total, maxMetadataBytes)
+		return errdefs.Invalidf("metadata has %d bytes in total: the limit is %s", total, types.FormatBytes(maxMetadataBytes))
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func CheckEnv(m map[string]string) error {
 		total += len(k) + len(v)
 	}
 	if total > maxEnvBytes {
-		return errdefs.Invalidf("the environment has %d bytes in total: the limit is %d", total, maxEnvBytes)
+		return errdefs.Invalidf("the environment has %d bytes in total: the limit is %s", total, types.FormatBytes(maxEnvBytes))
 	}
 	return nil
 }
@@ -85,11 +85,11 @@ func (l Limits) CheckTimeout(d time.Duration, least time.Duration) error {
 func CheckResources(r types.Resources) error {
 	switch {
 	case r.MilliCPU < minMilliCPU:
-		return errdefs.Invalidf("%d millicores: must be at least %d", r.MilliCPU, minMilliCPU)
+		return errdefs.Invalidf("%g CPUs: must be at least %g", float64(r.MilliCPU)/1000, float64(minMilliCPU)/1000)
 	case r.MemoryBytes < minMemoryBytes:
-		return errdefs.Invalidf("%d bytes of memory: must be at least %d", r.MemoryBytes, minMemoryBytes)
+		return errdefs.Invalidf("%s of memory: must be at least %s", types.FormatBytes(r.MemoryBytes), types.FormatBytes(minMemoryBytes))
 	case r.DiskBytes < minDiskBytes:
-		return errdefs.Invalidf("%d bytes of disk: must be at least %d", r.DiskBytes, minDiskBytes)
+		return errdefs.Invalidf("%s of disk: must be at least %s", types.FormatBytes(r.DiskBytes), types.FormatBytes(minDiskBytes))
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ func (c *Manager) checkRecipe(r Recipe) error {
 		}
 	}
 	if total > maxRecipeBytes {
-		return errdefs.Invalidf("the steps and commands total %d bytes: the limit is %d", total, maxRecipeBytes)
+		return errdefs.Invalidf("the steps and commands total %d bytes: the limit is %s", total, types.FormatBytes(maxRecipeBytes))
 	}
 	return nil
 }

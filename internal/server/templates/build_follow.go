@@ -298,7 +298,7 @@ func checkResult(b *Build) error {
 	case b.State != types.BuildReady:
 		return nil
 	case size > maxGuestBytes:
-		return fmt.Errorf("the template's environment has %d bytes: the limit is %d", size, maxGuestBytes)
+		return fmt.Errorf("the template's environment has %d bytes: the limit is %s", size, types.FormatBytes(maxGuestBytes))
 	case b.checkpoint != "" && b.checkpoint != b.ID:
 		return fmt.Errorf("node %s saved the build as checkpoint %q, expected %q", b.node, b.checkpoint, b.ID)
 	}

@@ -152,11 +152,11 @@ func checkSize(v *types.VM, image *types.DiskImage) error {
 	case v.CPUs < 1 || v.CPUs > maxCPUs:
 		return errdefs.Invalidf("%d CPUs: must be 1 to %d", v.CPUs, maxCPUs)
 	case v.MemoryBytes < minMemory || v.MemoryBytes > maxMemory:
-		return errdefs.Invalidf("memory of %d bytes: must be 16 MiB to 4 TiB; include the unit, for example 2GiB", v.MemoryBytes)
+		return errdefs.Invalidf("memory of %s: must be 16 MiB to 4 TiB; include the unit, for example 2GiB", types.FormatBytes(v.MemoryBytes))
 	case v.DiskBytes < image.DiskBytes:
 		return errdefs.Invalidf("disk of %s: image %s needs at least %s", types.FormatBytes(v.DiskBytes), image.Name, types.FormatBytes(image.DiskBytes))
 	case v.DiskBytes > maxDisk || v.DiskBytes < 1:
-		return errdefs.Invalidf("disk of %d bytes: must be positive and at most 64 TiB, for example 20GiB", v.DiskBytes)
+		return errdefs.Invalidf("disk of %s: must be positive and at most 64 TiB, for example 20GiB", types.FormatBytes(v.DiskBytes))
 	}
 	v.DiskBytes = (v.DiskBytes + sectorBytes - 1) / sectorBytes * sectorBytes
 	v.MemoryBytes = v.MemoryBytes >> 20 << 20 // QEMU takes memory in whole MiB

@@ -191,7 +191,7 @@ func checkPeople(people []Person) error {
 
 func checkInstructions(text string) error {
 	if len(text) > maxInstructions || !utf8.ValidString(text) {
-		return errdefs.Invalidf("instructions: must be at most %d bytes of UTF-8, got %d", maxInstructions, len(text))
+		return errdefs.Invalidf("instructions: must be at most %s of UTF-8, got %d bytes", types.FormatBytes(maxInstructions), len(text))
 	}
 	return nil
 }

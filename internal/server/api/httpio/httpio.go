@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // MaxBody limits request bodies, in bytes. MaxBuildBody is the limit for builds, which contain scripts.
@@ -33,7 +34,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, erro
 	_ = conn.SetReadDeadline(time.Now().Add(timeout)) // a writer without deadlines does not block
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return nil, fmt.Errorf("%w: the limit is %d bytes", errTooLarge, tooLarge.Limit)
+		return nil, fmt.Errorf("%w: the limit is %s", errTooLarge, types.FormatBytes(tooLarge.Limit))
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, fmt.Errorf("%w: received %d bytes in %v", errTooSlow, len(body), timeout)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // Limits are the limits of a Store. The limit for all owners together is twice that of one owner.
@@ -100,7 +102,8 @@ func (u *Store) evict(files []uploadFile, hash string, want, maxBytes int64, max
 		}
 	}
 	if !fits() {
-		return nil, fmt.Errorf("%w: %d bytes are in use and %d more are needed, but the limits are %d bytes and %d files", ErrNoSpace, used, want, max(0, maxBytes), maxFiles)
+		return nil, fmt.Errorf("%w: %s are in use and %s more are needed, but the limits are %s and %d files",
+			ErrNoSpace, types.FormatBytes(used), types.FormatBytes(want), types.FormatBytes(max(0, maxBytes)), maxFiles)
 	}
 	return evicted, nil
 }

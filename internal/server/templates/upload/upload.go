@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // ErrNoSpace means that a file does not fit the limits or the disk. It wraps ErrExhausted.
@@ -200,7 +201,7 @@ func (u *Store) Put(owner Owner, hash string, size int64, body io.Reader) (File,
 // admit creates the directory, and rejects an upload that is too large or does not fit.
 func (u *Store) admit(owner Owner, hash string, offset, size int64) error {
 	if size > u.limits.FileBytes-offset {
-		return errdefs.Invalidf("upload %s has %d bytes: the limit is %d", hash, offset+size, u.limits.FileBytes)
+		return errdefs.Invalidf("upload %s has %s: the limit is %s", hash, types.FormatBytes(offset+size), types.FormatBytes(u.limits.FileBytes))
 	}
 	if err := os.MkdirAll(u.dir, 0o700); err != nil {
 		return fmt.Errorf("create upload directory: %w", noSpace(err))
@@ -293,7 +294,7 @@ func (u *Store) write(f *os.File, p Part) (int64, error) {
 	case source.err != nil:
 		return n, errdefs.Invalidf("the body was truncated after %d bytes: %v", n, source.err)
 	case errors.Is(err, errTooLong):
-		return n, errdefs.Invalidf("the file exceeds the limit of %d bytes", u.limits.FileBytes)
+		return n, errdefs.Invalidf("the file exceeds the limit of %s", types.FormatBytes(u.limits.FileBytes))
 	case err != nil:
 		return n, noSpace(err)
 	}
