@@ -66,6 +66,9 @@ func (s *Manager) wake() {
 
 // Run processes backup reports and unconfirmed moves until ctx is canceled.
 func (s *Manager) Run(ctx context.Context) {
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { s.followOwnNFS(ctx) })
 	for {
 		s.reports.mu.Lock()
 		all := s.reports.all

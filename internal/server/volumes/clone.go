@@ -60,6 +60,9 @@ func (s *Manager) clone(ctx context.Context, req *Request) (types.Volume, error)
 	}
 	give, err := s.reserveQuota(&v)
 	if err == nil {
+		if from.SizeBytes == 0 { // otherwise the source's version is known to work
+			requireLeases(&v)
+		}
 		if err = s.copyFiles(ctx, &v, from.ID); err == nil {
 			err = s.commitClone(ctx, &v, still)
 		}

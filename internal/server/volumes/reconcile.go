@@ -181,7 +181,12 @@ func (s *Manager) Adopt(ctx context.Context, v types.Volume) error {
 		return errdefs.Conflictf("volume %s is in a disk image whose size its node has not recorded: copy the files from the image on the storage server", v.ID)
 	}
 	v.Class, v.CreatedAt = driver, time.Now().UTC()
-	if c := slices.IndexFunc(classes, func(c types.StorageClass) bool { return c.Driver == v.Driver && maps.Equal(c.Parameters, v.Parameters) }); c >= 0 {
+	describes := func(c types.StorageClass) bool {
+		fresh := types.Volume{Driver: c.Driver, Parameters: c.Parameters, SizeBytes: v.SizeBytes}
+		requireLeases(&fresh)
+		return c.Driver == v.Driver && (maps.Equal(c.Parameters, v.Parameters) || maps.Equal(fresh.Parameters, v.Parameters))
+	}
+	if c := slices.IndexFunc(classes, describes); c >= 0 {
 		v.Class = classes[c].Name
 	}
 	if err := s.put(ctx, v.Node, &v, true); err != nil { // the node's record can outlive a volume on a storage server

@@ -141,7 +141,11 @@ func (s *Manager) Create(ctx context.Context, req Request) (types.Volume, error)
 	if err != nil {
 		return types.Volume{}, fmt.Errorf("create volume %s: %w", v.Name, err)
 	}
+	requireLeases(&v)
 	if err = s.place(ctx, &v); err != nil {
+		if v.Parameters["version"] != class.Parameters["version"] && errors.Is(err, errdefs.ErrConflict) {
+			err = fmt.Errorf("%w; a volume with a size uses NFSv4 unless its class has version=3", err)
+		}
 		err = fmt.Errorf("create volume %s: %w", v.Name, err)
 	} else {
 		err = s.record(ctx, &v)
