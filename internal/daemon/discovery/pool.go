@@ -100,6 +100,9 @@ func advertiseAddress(cfg *config.Config, targets []string) string {
 // announceInterval is how often Run checks for a changed notice and for new peers to save.
 const announceInterval = 500 * time.Millisecond
 
+// refuteInterval limits how often a host replaces the notice of its clone, which does the same while it runs.
+const refuteInterval = 5 * time.Second
+
 // Run dials the targets and announces this host until ctx is done.
 func (c *Pool) Run(ctx context.Context) {
 	var dialing sync.WaitGroup
@@ -110,6 +113,7 @@ func (c *Pool) Run(ctx context.Context) {
 	number := c.currentRecord().Number
 	var told gossip.Notice
 	var by string
+	var announced time.Time
 	for {
 		c.announceAddress(ctx)
 		now := c.Notice()
@@ -118,11 +122,11 @@ func (c *Pool) Run(ctx context.Context) {
 		if c.identity != nil {
 			serial = c.identity.Serial()
 		}
-		if !reflect.DeepEqual(now, told) || serial != by {
+		if !reflect.DeepEqual(now, told) || serial != by || c.peers.Superseded() && time.Since(announced) > refuteInterval {
 			if err := c.peers.Announce(now); err != nil {
 				c.log.WarnContext(ctx, "cannot announce this host to its peers", slog.Any("err", err))
 			}
-			told, by = now, serial
+			told, by, announced = now, serial, time.Now()
 		}
 		c.savePeers(ctx)
 		select {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -85,9 +86,29 @@ func (c *Pool) Announce(n Notice) error {
 	if size := proto.Size(raw); size > maxNotice {
 		return errdefs.Invalidf("this host's gossip notice has %d bytes, and the limit is %d: choose a shorter name", size, maxNotice)
 	}
-	c.own, c.last = raw, sequence
+	c.own, c.last, c.superseded = raw, sequence, false
 	c.spread(c.cfg.Machine, raw)
 	return nil
+}
+
+// Superseded reports whether peers have a newer notice with this host's identity than its own, such as that of a clone. The next Announce
+// replaces it.
+func (c *Pool) Superseded() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.superseded
+}
+
+// takeOwn processes a notice with this host's identity. A member ignores those that are not signed, because they cannot replace its own.
+func (c *Pool) takeOwn(h *receivedNotice) {
+	if c.cfg.Sign != nil && !h.peer.trusted() || h.sequence > math.MaxInt64 { // the next sequence number must not overflow
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h.sequence > c.last {
+		c.last, c.superseded = h.sequence, true
+	}
 }
 
 // spread queues a notice for broadcast, replacing an earlier one of the same origin.
@@ -138,7 +159,7 @@ func (c *Pool) take(raw *clusterv1.Notice) {
 	}
 	h := &receivedNotice{raw: raw}
 	var body clusterv1.NoticeBody
-	if proto.Size(raw) > maxNotice || proto.Unmarshal(raw.GetBody(), &body) != nil || body.GetMachine() == "" || body.GetMachine() == c.cfg.Machine {
+	if proto.Size(raw) > maxNotice || proto.Unmarshal(raw.GetBody(), &body) != nil || body.GetMachine() == "" {
 		return
 	}
 	h.sequence = body.GetSequence()
@@ -147,7 +168,9 @@ func (c *Pool) take(raw *clusterv1.Notice) {
 		LaunchedAt: time.UnixMicro(body.GetLaunchedAt()),
 	}}
 	c.verify(h)
-	if c.store(h) {
+	if h.peer.Machine == c.cfg.Machine {
+		c.takeOwn(h)
+	} else if c.store(h) {
 		c.notify()
 	}
 }

@@ -69,6 +69,8 @@ type Pool struct {
 	last     uint64 // sequence of own
 	received map[string]*receivedNotice
 	seen     map[[32]byte]struct{}
+	// superseded means that last is the sequence of another notice with this host's identity.
+	superseded bool
 }
 
 // Open starts listening. Errors: ErrConflict if the port is in use.

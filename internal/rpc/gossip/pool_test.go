@@ -293,3 +293,33 @@ func TestRosterAfterRemoval(t *testing.T) {
 		t.Errorf("%+v, want one rejected entry", all)
 	}
 }
+
+// TestHostReplacesNoticeOfItsClone checks that peers do not keep the name of a copy whose clock is ahead.
+func TestHostReplacesNoticeOfItsClone(t *testing.T) {
+	original, clone, peer := open(t, "m1", key('k'), nil), open(t, "m1", key('k'), nil), open(t, "m2", key('k'), nil)
+	announce := func(c *Pool, name string) {
+		t.Helper()
+		if err := c.Announce(Notice{Number: 1, Name: name}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	sync := func(from, to *Pool) { (*delegate)(to).MergeRemoteState((*delegate)(from).LocalState(false), false) }
+	announce(original, "original")
+	if err := original.Dial(t.Context(), peer.Address()); err != nil {
+		t.Fatal(err)
+	}
+	await(t, peer, "the original", func(all []Peer) bool { return names(all) == "1 original" })
+	if sync(peer, original); original.Superseded() {
+		t.Error("a host's own notice supersedes it")
+	}
+	clone.last = uint64(time.Now().Add(time.Hour).UnixMicro())
+	announce(clone, "clone")
+	sync(clone, peer)
+	if sync(peer, original); !original.Superseded() {
+		t.Fatal("the original has not noticed the clone's notice")
+	}
+	announce(original, "original")
+	if sync(original, peer); names(peer.Peers()) != "1 original" || original.Superseded() {
+		t.Errorf("the peer lists %s", names(peer.Peers()))
+	}
+}
