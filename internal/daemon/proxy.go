@@ -32,7 +32,7 @@ func (d *daemon) buildProxy(context.Context) error {
 	p := &proxyRole{}
 	cfg := proxy.Config{
 		Domain: d.cfg.Domain, PublicHosts: publicHosts(d.cfg), Logger: d.log, Registerer: d.metrics,
-		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(),
+		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(), IsolatePaths: d.cfg.IsolatesPaths(),
 	}
 	if d.cfg.OTLPEndpoint != "" {
 		cfg.Trace = func(ctx context.Context, method string, field func(string) string) (context.Context, func(int)) {

@@ -150,6 +150,9 @@ func (ex *exchange) onResponse(res *http.Response) error {
 		ex.setUpgraded()
 		return nil
 	}
+	if ex.dest.isolated {
+		res.Header.Add("Content-Security-Policy", opaqueOrigin)
+	}
 	if ex.dest.prefix != "" {
 		prefixLocation(res.Header, ex.dest.prefix, ex.client.Host)
 	}

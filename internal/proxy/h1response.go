@@ -416,6 +416,9 @@ func (t *transit) appendHead(out []byte, by framing) []byte {
 			out = h1.AppendField(out, f.Name, f.Value)
 		}
 	}
+	if t.dest.isolated {
+		out = append(out, "Content-Security-Policy: "+opaqueOrigin+"\r\n"...)
+	}
 	if !h.HasDate {
 		out = appendDate(out)
 	}

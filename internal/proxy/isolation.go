@@ -27,6 +27,13 @@ func (t *target) forbids(name, value []byte) bool {
 		h1.Is(name, "alt-svc") || h1.Is(name, "strict-transport-security")
 }
 
+// opaqueOrigin is the Content-Security-Policy that gives a page an origin of its own. It omits allow-same-origin, so the page has no cookies
+// or storage, and cannot read other pages.
+const opaqueOrigin = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads allow-pointer-lock allow-top-navigation-by-user-activation"
+
+// sharesOrigin reports whether a browser can navigate to the target, and would then give it the origin of other sandboxes.
+func (t *target) sharesOrigin() bool { return t.form == formPath || t.form == formSignature }
+
 // filterFields marks the forbidden fields of a response so that the fast path does not forward them.
 func (t *target) filterFields(fields []h1.Field) {
 	for i := range fields {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"slices"
 	"strings"
 	"testing"
 
@@ -129,4 +130,37 @@ func FuzzSetsSession(f *testing.F) {
 			}
 		}
 	})
+}
+
+// TestSharedOriginIsIsolated checks that a guest cannot remove the policy, and that its own policy still applies.
+func TestSharedOriginIsIsolated(t *testing.T) {
+	const field, own = "Content-Security-Policy", "sandbox allow-same-origin"
+	for _, isolate := range []bool{true, false} {
+		r := newRig(t, func(cfg *Config) { cfg.IsolatePaths = isolate })
+		r.signed[types.SignedURL{Path: "a.html", Operation: "read", Signature: "v1_x"}] = testID
+		page := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			w.Header().Set(field, own)
+			if q.URL.Path == "/hop" {
+				w.Header().Set("Connection", field)
+			}
+		})
+		r.listen(t, testID, 8000, page)
+		r.listen(t, testID, GuestAgentPort, page)
+		for _, tt := range []struct {
+			host, path  string
+			shared, own bool
+		}{
+			{"127.0.0.1", "/sandbox/" + string(testID) + "/8000/", true, true},
+			{"127.0.0.1", "/sandbox/" + string(testID) + "/8000/hop", true, false},
+			{"127.0.0.1", "/files?path=a.html&signature=v1_x", true, true},
+			{"8000-" + string(testID) + ".sbx.test", "/", false, true},
+		} {
+			for _, c := range []*http.Client{client(t), h2cClient(t)} {
+				res, _ := do(t, c, r.request(t, http.MethodGet, tt.path, nil, "Host", tt.host))
+				if got := res.Header.Values(field); slices.Contains(got, opaqueOrigin) != (isolate && tt.shared) || slices.Contains(got, own) != tt.own {
+					t.Errorf("isolation %t, %s %s%s: %q", isolate, res.Proto, tt.host, tt.path, got)
+				}
+			}
+		}
+	}
 }

@@ -80,6 +80,8 @@ type Config struct {
 	// PublicHosts are the proxy's own host names. The headers E2b-Sandbox-Id and E2b-Sandbox-Port apply to them, as they do to localhost,
 	// IP addresses and sandbox.<anything>.
 	PublicHosts []string
+	// IsolatePaths gives an opaque origin to each page whose URL does not name its sandbox in the host name.
+	IsolatePaths bool
 	// TrustedProxies may report the client's address in X-Forwarded-For.
 	TrustedProxies socket.TrustedProxies
 	// Logger may be nil to disable logging.
@@ -146,7 +148,10 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	f := newForwarder(cfg, m)
 	return &Proxy{
-		resolver:       &resolver{rules: newRules(cfg.Domain, cfg.PublicHosts), router: cfg.Router, signatures: cfg.Signatures, waits: f.waits, holders: f.holders, ready: cfg.Ready},
+		resolver: &resolver{
+			rules: newRules(cfg.Domain, cfg.PublicHosts), router: cfg.Router, signatures: cfg.Signatures, waits: f.waits, holders: f.holders,
+			ready: cfg.Ready, isolatePaths: cfg.IsolatePaths,
+		},
 		forwarder:      f,
 		metrics:        m,
 		logger:         cfg.Logger,

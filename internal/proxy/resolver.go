@@ -23,6 +23,8 @@ type destination struct {
 	credentials credentials
 	// holders are those of the request's tokens or signature.
 	holders tokenHolders
+	// isolated means that the response gets the policy opaqueOrigin.
+	isolated bool
 	// tokenless means that the agent requires credentials and the request has none.
 	tokenless bool
 	// agentAuth replaces the request's credentials for the agent.
@@ -41,6 +43,8 @@ type resolver struct {
 	waits      *waits
 	holders    *holders
 	ready      func() bool
+	// isolatePaths is Config.IsolatePaths.
+	isolatePaths bool
 }
 
 // resolve routes a request from net/http.
@@ -107,6 +111,7 @@ func (rs *resolver) find(ctx context.Context, t target, h head) (destination, *f
 		return destination{}, fail
 	}
 	dest := destination{target: t, route: route, arrived: time.Now(), credentials: credentialsOf(t, route, h), tokenless: lacksToken(t, route.Secure, h)}
+	dest.isolated = rs.isolatePaths && t.sharesOrigin()
 	dest.holders = tokenHolders{access: cmp.Or(dest.credentials.holder, signer), traffic: traffic}
 	if fail := rs.holders.admit(ctx, t, dest.holders); fail != nil {
 		return destination{}, fail

@@ -36,6 +36,7 @@ type Config struct {
 	PublicProxyURL string `name:"public-proxy-url" help:"URL at which clients reach the proxy; default: derived from proxy-addr"`
 	TLSCert        string `name:"tls-cert" help:"PEM file with the certificate chain for the API and proxy; reloaded when it changes"`
 	TLSKey         string `name:"tls-key" help:"PEM file with the certificate's private key"`
+	IsolatePaths   string `name:"isolate-paths" help:"give each page below /sandbox/ID/PORT/ its own browser origin, without cookies or storage: always, never, or auto (only if domain is set)"`
 	ProxyHTTP1     string `name:"proxy-http1" help:"HTTP/1.1 implementation for sandbox traffic: fast, or standard (Go's net/http, slower)"`
 	InsecureListen bool   `name:"insecure-listen" help:"allow plain HTTP on non-loopback addresses, for use behind a reverse proxy that terminates TLS"`
 
@@ -181,7 +182,7 @@ const minStorageSize = 512 << 20
 // Default returns the default settings.
 func Default() *Config {
 	return &Config{ //nolint:gosec // a path, not a secret
-		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast",
+		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast", IsolatePaths: "auto",
 		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: 24 * time.Hour, CertificateGrace: 7 * 24 * time.Hour, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
 		StoragePlugins: "/usr/lib/cloister/storage",
 		KernelDir:      "/",
@@ -261,6 +262,12 @@ func (c *Config) DeniedRanges() []netip.Prefix {
 		}
 	}
 	return out
+}
+
+// IsolatesPaths reports whether pages in the path form get an opaque origin. That breaks many applications, so by default it applies only
+// where they can use a host name instead.
+func (c *Config) IsolatesPaths() bool {
+	return c.IsolatePaths == "always" || c.IsolatePaths == "auto" && c.Domain != ""
 }
 
 // Range returns NetworkRange as a prefix; Load has checked it.

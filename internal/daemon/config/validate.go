@@ -86,6 +86,7 @@ func (c *Config) validateSizes() error {
 		}
 	}
 	least(slices.Contains([]string{"fast", "standard"}, c.ProxyHTTP1), "proxy-http1", strconv.Quote(c.ProxyHTTP1), "fast or standard")
+	least(slices.Contains([]string{"auto", "always", "never"}, c.IsolatePaths), "isolate-paths", strconv.Quote(c.IsolatePaths), "auto, always or never")
 	least(slices.Contains([]string{StorageAuto, StorageDir, StorageImage}, c.Storage), "storage", strconv.Quote(c.Storage), "auto, dir or image")
 	least(c.StorageSize == 0 || c.StorageSize >= minStorageSize, "storage-size", c.StorageSize.String(), "0, or at least 512MiB")
 	least(c.StorageSize == 0 || c.Storage != StorageDir, "storage-size", c.StorageSize.String(), "0 with storage dir, because only an image has a size")
