@@ -144,3 +144,10 @@ func TestRejectsClusterOperations(t *testing.T) {
 		t.Errorf("kill: %d %s", code, text)
 	}
 }
+
+func TestSandboxOfAnotherNode(t *testing.T) {
+	code, text := newSocket(t).ask("POST /v1/sandboxes/" + string(types.NewSandboxID("bbbbbb")) + "/resume {}")
+	if code != http.StatusNotFound || !strings.Contains(text, "is not on this node: send the request to the server at 192.0.2.1:3003") {
+		t.Errorf("%d %s", code, text)
+	}
+}

@@ -51,6 +51,5 @@ func checkGeneration(s *types.Sandbox, want int64) error {
 
 // errGuarded is the error for resuming a guarded sandbox without the server's permission.
 func errGuarded(r *journal.Record) error {
-	return errdefs.Unavailablef("sandbox %s has copies on other nodes and may have been resumed there: this node resumes it only after a server "+
-		"confirms that it was not", r.ID)
+	return errdefs.Unavailablef("sandbox %s has replicas on other nodes, so only the server can resume it: send the request to the server", r.ID)
 }

@@ -32,7 +32,7 @@ func TestGuard(t *testing.T) {
 		m.check(guard(gen, true))
 		n.down()
 		n = m.boot()
-		if _, err := n.resumeIt(id); !errors.Is(err, errdefs.ErrUnavailable) || !strings.Contains(err.Error(), "copies on other nodes") {
+		if _, err := n.resumeIt(id); !errors.Is(err, errdefs.ErrUnavailable) || !strings.Contains(err.Error(), "only the server can resume it") {
 			t.Errorf("resumed without a permit: %v", err)
 		}
 		if err := n.rewind(id, "snap"); !errors.Is(err, errdefs.ErrUnavailable) {

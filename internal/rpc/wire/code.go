@@ -75,7 +75,11 @@ func FromNode(node types.NodeID, err error) error {
 		if text == "" {
 			text = connectErr.Code().String()
 		}
-		if kind == errdefs.ErrUnavailable { //nolint:errorlint // an entry of the table above
+		switch {
+		case kind != errdefs.ErrUnavailable: //nolint:errorlint // an entry of the table above
+		case connect.IsWireError(err): // the node has responded
+			text = "node " + string(node) + ": " + text
+		default:
 			text = "node " + string(node) + " is unreachable: " + text
 		}
 		return &NodeError{Kind: kind, Text: text, err: err}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -138,6 +139,9 @@ func (c *Cluster) locateMoved(ctx context.Context, id types.SandboxID, asked typ
 
 // unreachable returns ErrNotFound if the node does not exist, and ErrUnavailable if it is only disconnected.
 func (c *Cluster) unreachable(id types.SandboxID, node types.NodeID) error {
+	if !c.Nodes.Has(node) && c.Limits.Standalone && c.About.Member != nil {
+		return errdefs.NotFoundf("sandbox %s is not on this node: send the request to the server at %s", id, strings.Join(c.About.Member().Servers, ", "))
+	}
 	if !c.Nodes.Has(node) {
 		return NotFound(id)
 	}
