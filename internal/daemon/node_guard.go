@@ -12,9 +12,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/vmm"
 )
 
-// checkRunningRange rejects a network-range that would cut off running sandboxes. Errors: ErrConflict.
+// checkRunningRange rejects a network-range that would cut off running sandboxes or VMs. Errors: ErrConflict.
 func (d *daemon) checkRunningRange(ctx context.Context, jr *journal.Journal) error {
 	records, err := jr.Records(ctx)
 	if err != nil {
@@ -28,6 +29,20 @@ func (d *daemon) checkRunningRange(ctx context.Context, jr *journal.Journal) err
 		if _, err := net.InterfaceByName(r.Network.Link); err == nil { // a reboot has deleted it
 			return errdefs.Conflictf("network-range %s excludes the running sandbox %s at %s: start with the previous range, and pause, kill or drain the sandboxes before you change it",
 				d.cfg.Range(), r.ID, r.Network.GuestAddr)
+		}
+	}
+	return d.checkRunningVMs()
+}
+
+// checkRunningVMs is the part of checkRunningRange for VMs.
+func (d *daemon) checkRunningVMs() error {
+	for id, at := range vmm.StartedNetworks(d.path("node", "vms")) {
+		if !at.GuestAddr.IsValid() || d.cfg.Range().Contains(at.GuestAddr) {
+			continue
+		}
+		if _, err := net.InterfaceByName(at.Link); err == nil {
+			return errdefs.Conflictf("network-range %s excludes the running VM %s at %s: start with the previous range, and stop or move the VMs before you change it",
+				d.cfg.Range(), id, at.GuestAddr)
 		}
 	}
 	return nil

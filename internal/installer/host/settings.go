@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/installer"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
+	"github.com/cloister-dev/cloister/internal/node/vmm"
 )
 
 // readExisting returns what the installer needs to compute this host's settings.
@@ -102,10 +104,15 @@ func (w *worker) setServer() error {
 	return err
 }
 
-// checkRangeChange rejects a new network-range while sandboxes run on the host: its daemon would not start.
+// checkRangeChange rejects a new network-range while sandboxes or VMs run on the host: its daemon would not start.
 func (w *worker) checkRangeChange(ctx context.Context, f *installer.Facts, is *join.State) []preflight.Finding {
 	if !is.Running || is.Holder.Node == "" || !slices.Contains(f.Changes, "network-range") {
 		return nil
+	}
+	if len(vmm.StartedNetworks(filepath.Join(w.cfg.DataDir, "node", "vms"))) > 0 {
+		return []preflight.Finding{{
+			Check: "running VMs", Level: preflight.LevelFail, Detail: "network-range cannot change while VMs run on this host", Remedy: "stop or move them",
+		}}
 	}
 	own := w.client()
 	defer own.Close()

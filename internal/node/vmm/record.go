@@ -87,3 +87,16 @@ func (r *record) write(dir string) error {
 	}
 	return nil
 }
+
+// StartedNetworks returns the networks of the VMs in dir whose QEMU process may exist, by VM ID. It needs no Manager. It skips damaged
+// records, which Recover reports.
+func StartedNetworks(dir string) map[types.VMID]guestnet.Attachment {
+	out := make(map[types.VMID]guestnet.Attachment)
+	entries, _ := os.ReadDir(dir) // missing before the first start
+	for _, e := range entries {
+		if r, err := readRecord(filepath.Join(dir, e.Name())); err == nil && r.Started && r.Network != nil {
+			out[r.ID] = *r.Network
+		}
+	}
+	return out
+}
