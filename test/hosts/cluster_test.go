@@ -93,6 +93,7 @@ func TestClusterWithoutServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Wait("traffic through the proxy", func(ctx context.Context) bool { return healthy(ctx, proxy, s.ID) })
+	revocationEndsCommand(t, c, proxy, s.ID)
 	c.Server.Kill()
 	if !healthy(t.Context(), proxy, s.ID) {
 		t.Error("without the server the proxy does not reach the sandbox")
