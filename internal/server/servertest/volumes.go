@@ -198,3 +198,10 @@ func (n *Node) ListVolumes(context.Context, *agentv1.ListVolumesRequest) (*agent
 	}
 	return out, n.err
 }
+
+// MeasureVolume implements agent.v1. Every volume has 1 GiB of files.
+func (n *Node) MeasureVolume(context.Context, *agentv1.MeasureVolumeRequest) (*agentv1.MeasureVolumeResponse, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return &agentv1.MeasureVolumeResponse{UsedBytes: 1 << 30}, n.err
+}

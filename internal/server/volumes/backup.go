@@ -64,11 +64,12 @@ func (s *Manager) wake() {
 	}
 }
 
-// Run processes backup reports and unconfirmed moves until ctx is canceled.
+// Run processes backup reports and unconfirmed moves, measures volumes for quotas, and follows the own NFS server until ctx is canceled.
 func (s *Manager) Run(ctx context.Context) {
-	var following sync.WaitGroup
-	defer following.Wait()
-	following.Go(func() { s.followOwnNFS(ctx) })
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	loops.Go(func() { s.followOwnNFS(ctx) })
+	loops.Go(func() { s.runMeasurements(ctx) })
 	for {
 		s.reports.mu.Lock()
 		all := s.reports.all

@@ -34,7 +34,8 @@ const maxErrorBody = 1 << 10
 
 // Files forwards a request to the volume's node. The caller must close the response body. Changes are rejected while a sandbox mounts a
 // volume that is not shared.
-// Errors: ErrNotFound for the volume or the path, ErrConflict, ErrInvalid, ErrNoSpace, ErrUnavailable.
+// Errors: ErrNotFound for the volume or the path, ErrConflict, ErrInvalid, ErrNoSpace, ErrUnavailable, and ErrExhausted for an upload
+// beyond the quota.
 func (s *Manager) Files(ctx context.Context, id types.VolumeID, req *FileRequest) (*http.Response, error) {
 	v, err := s.GetRecord(ctx, string(id))
 	if err != nil {
@@ -50,6 +51,13 @@ func (s *Manager) Files(ctx context.Context, id types.VolumeID, req *FileRequest
 		release, err := s.lock(&v, edits)
 		if err != nil {
 			return nil, err
+		}
+		defer release()
+	}
+	if req.Method == http.MethodPut && s.isMeasured(&v) {
+		release, err := s.cluster.Quotas.HoldDisk(v.Project, "", max(1, req.Length))
+		if err != nil {
+			return nil, fmt.Errorf("volume %s: %w", v.Name, err)
 		}
 		defer release()
 	}

@@ -39,7 +39,8 @@ type Manager struct {
 	cluster *cluster.Cluster
 	cfg     Config
 
-	reports reports
+	reports  reports
+	measured measurements
 
 	mu     sync.Mutex
 	claims map[*claim]struct{}
@@ -65,6 +66,7 @@ type Config struct {
 // New returns the volume manager of a cluster.
 func New(cl *cluster.Cluster, cfg Config) *Manager {
 	s := &Manager{cluster: cl, cfg: cfg, claims: make(map[*claim]struct{}), moving: make(map[types.VolumeID]*MoveProgress), reports: reports{wake: make(chan struct{}, 1)}}
+	s.measured.byID = make(map[types.VolumeID]measurement)
 	if cfg.Records != nil {
 		for _, v := range cfg.Records.Volumes() {
 			cl.Quotas.ForceChargeDisk(v.Project, v.SizeBytes)
@@ -341,6 +343,7 @@ func (s *Manager) Remove(ctx context.Context, ref string) error {
 		return err
 	}
 	s.cluster.Quotas.RefundDisk(v.Project, v.SizeBytes)
+	s.releaseMeasurements()
 	s.emit(ctx, "volume_removed", &v, "removed")
 	return nil
 }

@@ -1677,6 +1677,94 @@ func (x *ListVolumesResponse) GetVolumes() []*Volume {
 	return nil
 }
 
+type MeasureVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	VolumeId      string                 `protobuf:"bytes,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureVolumeRequest) Reset() {
+	*x = MeasureVolumeRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureVolumeRequest) ProtoMessage() {}
+
+func (x *MeasureVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureVolumeRequest.ProtoReflect.Descriptor instead.
+func (*MeasureVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *MeasureVolumeRequest) GetVolumeId() string {
+	if x != nil {
+		return x.VolumeId
+	}
+	return ""
+}
+
+type MeasureVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	UsedBytes     int64                  `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureVolumeResponse) Reset() {
+	*x = MeasureVolumeResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureVolumeResponse) ProtoMessage() {}
+
+func (x *MeasureVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureVolumeResponse.ProtoReflect.Descriptor instead.
+func (*MeasureVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *MeasureVolumeResponse) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 type ProbeStorageRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Storage *Storage               `protobuf:"bytes,1,opt,name=storage,proto3" json:"storage,omitempty"`
@@ -1691,7 +1779,7 @@ type ProbeStorageRequest struct {
 
 func (x *ProbeStorageRequest) Reset() {
 	*x = ProbeStorageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	mi := &file_agent_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1703,7 +1791,7 @@ func (x *ProbeStorageRequest) String() string {
 func (*ProbeStorageRequest) ProtoMessage() {}
 
 func (x *ProbeStorageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[23]
+	mi := &file_agent_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1716,7 +1804,7 @@ func (x *ProbeStorageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeStorageRequest.ProtoReflect.Descriptor instead.
 func (*ProbeStorageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ProbeStorageRequest) GetStorage() *Storage {
@@ -1759,7 +1847,7 @@ type ProbeStorageResponse struct {
 
 func (x *ProbeStorageResponse) Reset() {
 	*x = ProbeStorageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	mi := &file_agent_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1859,7 @@ func (x *ProbeStorageResponse) String() string {
 func (*ProbeStorageResponse) ProtoMessage() {}
 
 func (x *ProbeStorageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[24]
+	mi := &file_agent_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1872,7 @@ func (x *ProbeStorageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeStorageResponse.ProtoReflect.Descriptor instead.
 func (*ProbeStorageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ProbeStorageResponse) GetBytesPerSecond() int64 {
@@ -1817,7 +1905,7 @@ type VolumeMount struct {
 
 func (x *VolumeMount) Reset() {
 	*x = VolumeMount{}
-	mi := &file_agent_v1_agent_proto_msgTypes[25]
+	mi := &file_agent_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1917,7 @@ func (x *VolumeMount) String() string {
 func (*VolumeMount) ProtoMessage() {}
 
 func (x *VolumeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[25]
+	mi := &file_agent_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1930,7 @@ func (x *VolumeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMount.ProtoReflect.Descriptor instead.
 func (*VolumeMount) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VolumeMount) GetVolumeId() string {
@@ -1892,7 +1980,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[26]
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1992,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[26]
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2005,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -1957,7 +2045,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[27]
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2057,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[27]
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2070,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FetchRequest) GetImageDigest() string {
@@ -2055,7 +2143,7 @@ type FetchResponse struct {
 
 func (x *FetchResponse) Reset() {
 	*x = FetchResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +2155,7 @@ func (x *FetchResponse) String() string {
 func (*FetchResponse) ProtoMessage() {}
 
 func (x *FetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +2168,7 @@ func (x *FetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResponse.ProtoReflect.Descriptor instead.
 func (*FetchResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FetchResponse) GetMovedBytes() int64 {
@@ -2116,7 +2204,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2216,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2229,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StoreRequest) GetCheckpointId() string {
@@ -2167,7 +2255,7 @@ type StoreResponse struct {
 
 func (x *StoreResponse) Reset() {
 	*x = StoreResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2267,7 @@ func (x *StoreResponse) String() string {
 func (*StoreResponse) ProtoMessage() {}
 
 func (x *StoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2280,7 @@ func (x *StoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreResponse.ProtoReflect.Descriptor instead.
 func (*StoreResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StoreResponse) GetMovedBytes() int64 {
@@ -2225,7 +2313,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2325,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2338,7 @@ func (x *Parcel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parcel.ProtoReflect.Descriptor instead.
 func (*Parcel) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Parcel) GetSandbox() *Sandbox {
@@ -2331,7 +2419,7 @@ type DepartRequest struct {
 
 func (x *DepartRequest) Reset() {
 	*x = DepartRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2431,7 @@ func (x *DepartRequest) String() string {
 func (*DepartRequest) ProtoMessage() {}
 
 func (x *DepartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2444,7 @@ func (x *DepartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartRequest.ProtoReflect.Descriptor instead.
 func (*DepartRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DepartRequest) GetId() string {
@@ -2397,7 +2485,7 @@ type DepartResponse struct {
 
 func (x *DepartResponse) Reset() {
 	*x = DepartResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2497,7 @@ func (x *DepartResponse) String() string {
 func (*DepartResponse) ProtoMessage() {}
 
 func (x *DepartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2510,7 @@ func (x *DepartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartResponse.ProtoReflect.Descriptor instead.
 func (*DepartResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DepartResponse) GetParcel() *Parcel {
@@ -2456,7 +2544,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2556,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2569,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReceiveRequest) GetParcel() *Parcel {
@@ -2537,7 +2625,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2549,7 +2637,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2562,7 +2650,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReceiveResponse) GetSandbox() *Sandbox {
@@ -2599,7 +2687,7 @@ type ArriveRequest struct {
 
 func (x *ArriveRequest) Reset() {
 	*x = ArriveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2611,7 +2699,7 @@ func (x *ArriveRequest) String() string {
 func (*ArriveRequest) ProtoMessage() {}
 
 func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2624,7 +2712,7 @@ func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveRequest.ProtoReflect.Descriptor instead.
 func (*ArriveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ArriveRequest) GetId() string {
@@ -2658,7 +2746,7 @@ type ArriveResponse struct {
 
 func (x *ArriveResponse) Reset() {
 	*x = ArriveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2758,7 @@ func (x *ArriveResponse) String() string {
 func (*ArriveResponse) ProtoMessage() {}
 
 func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2771,7 @@ func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveResponse.ProtoReflect.Descriptor instead.
 func (*ArriveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ArriveResponse) GetSandbox() *Sandbox {
@@ -2711,7 +2799,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2811,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2824,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReturnRequest) GetId() string {
@@ -2763,7 +2851,7 @@ type ReturnResponse struct {
 
 func (x *ReturnResponse) Reset() {
 	*x = ReturnResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2863,7 @@ func (x *ReturnResponse) String() string {
 func (*ReturnResponse) ProtoMessage() {}
 
 func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2876,7 @@ func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnResponse.ProtoReflect.Descriptor instead.
 func (*ReturnResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReturnResponse) GetSandbox() *Sandbox {
@@ -2818,7 +2906,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2918,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +2931,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ForgetRequest) GetId() string {
@@ -2876,7 +2964,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2888,7 +2976,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2901,7 +2989,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ForgetResponse) GetLoad() *Load {
@@ -2922,7 +3010,7 @@ type GuardRequest struct {
 
 func (x *GuardRequest) Reset() {
 	*x = GuardRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3022,7 @@ func (x *GuardRequest) String() string {
 func (*GuardRequest) ProtoMessage() {}
 
 func (x *GuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3035,7 @@ func (x *GuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardRequest.ProtoReflect.Descriptor instead.
 func (*GuardRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GuardRequest) GetId() string {
@@ -2979,7 +3067,7 @@ type GuardResponse struct {
 
 func (x *GuardResponse) Reset() {
 	*x = GuardResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2991,7 +3079,7 @@ func (x *GuardResponse) String() string {
 func (*GuardResponse) ProtoMessage() {}
 
 func (x *GuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3004,7 +3092,7 @@ func (x *GuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardResponse.ProtoReflect.Descriptor instead.
 func (*GuardResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 // Checkpoint is the saved state of a sandbox at one point in time.
@@ -3032,7 +3120,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3044,7 +3132,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3057,7 +3145,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -3144,7 +3232,7 @@ type GuestSettings struct {
 
 func (x *GuestSettings) Reset() {
 	*x = GuestSettings{}
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3244,7 @@ func (x *GuestSettings) String() string {
 func (*GuestSettings) ProtoMessage() {}
 
 func (x *GuestSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3257,7 @@ func (x *GuestSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSettings.ProtoReflect.Descriptor instead.
 func (*GuestSettings) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GuestSettings) GetEnv() map[string]string {
@@ -3208,7 +3296,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3308,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3321,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PauseRequest) GetId() string {
@@ -3274,7 +3362,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3374,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3387,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PauseResponse) GetSandbox() *Sandbox {
@@ -3335,7 +3423,7 @@ type ResumeRequest struct {
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3435,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3448,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ResumeRequest) GetId() string {
@@ -3417,7 +3505,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3517,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3530,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -3477,7 +3565,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3577,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3590,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -3535,7 +3623,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3547,7 +3635,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3560,7 +3648,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -3582,7 +3670,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3682,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3695,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -3641,7 +3729,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3741,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3754,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -3694,7 +3782,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3706,7 +3794,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3719,7 +3807,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -3744,7 +3832,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3756,7 +3844,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3769,7 +3857,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 type CancelBuildRequest struct {
@@ -3781,7 +3869,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3881,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3894,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -3824,7 +3912,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3924,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3937,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 type PutFileRequest struct {
@@ -3867,7 +3955,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3879,7 +3967,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3892,7 +3980,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -3934,7 +4022,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4034,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4047,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -3999,7 +4087,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4099,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4112,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -4119,7 +4207,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4219,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4232,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 // ImageConfig is an image's configuration, except GuestSettings.
@@ -4161,7 +4249,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4261,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4274,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -4229,7 +4317,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4241,7 +4329,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4254,7 +4342,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -4285,7 +4373,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4385,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4398,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -4359,7 +4447,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4459,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4472,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -4468,7 +4556,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4568,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4581,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Sandbox) GetId() string {
@@ -4749,7 +4837,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +4849,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4774,7 +4862,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -4844,7 +4932,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4944,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4957,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -5057,7 +5145,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5157,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5170,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -5108,7 +5196,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5120,7 +5208,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5133,7 +5221,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetRequest) GetId() string {
@@ -5152,7 +5240,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5164,7 +5252,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5177,7 +5265,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -5201,7 +5289,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5301,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5314,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *KillRequest) GetId() string {
@@ -5265,7 +5353,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5365,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5378,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 type SetTimeoutRequest struct {
@@ -5308,7 +5396,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5320,7 +5408,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5421,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -5373,7 +5461,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5385,7 +5473,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5398,7 +5486,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -5419,7 +5507,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5519,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5532,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -5485,7 +5573,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5585,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5598,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -5578,7 +5666,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5590,7 +5678,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5603,7 +5691,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -5624,7 +5712,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5636,7 +5724,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5649,7 +5737,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -5687,7 +5775,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +5787,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +5800,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -5759,7 +5847,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5771,7 +5859,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5784,7 +5872,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -5838,7 +5926,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5850,7 +5938,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5863,7 +5951,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -6020,7 +6108,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6032,7 +6120,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6045,7 +6133,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *BuildStep) GetType() string {
@@ -6085,7 +6173,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6185,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6198,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -6133,7 +6221,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6233,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6158,7 +6246,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6223,7 +6311,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6235,7 +6323,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6248,7 +6336,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -6380,7 +6468,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6480,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6493,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -6430,7 +6518,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6442,7 +6530,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6455,7 +6543,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 type Load struct {
@@ -6477,7 +6565,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6489,7 +6577,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6502,7 +6590,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -6685,7 +6773,12 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x15ReleaseVolumeResponse\"\x14\n" +
 	"\x12ListVolumesRequest\"A\n" +
 	"\x13ListVolumesResponse\x12*\n" +
-	"\avolumes\x18\x01 \x03(\v2\x10.agent.v1.VolumeR\avolumes\"\x84\x01\n" +
+	"\avolumes\x18\x01 \x03(\v2\x10.agent.v1.VolumeR\avolumes\"3\n" +
+	"\x14MeasureVolumeRequest\x12\x1b\n" +
+	"\tvolume_id\x18\x01 \x01(\tR\bvolumeId\"6\n" +
+	"\x15MeasureVolumeResponse\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x01 \x01(\x03R\tusedBytes\"\x84\x01\n" +
 	"\x13ProbeStorageRequest\x12+\n" +
 	"\astorage\x18\x01 \x01(\v2\x11.agent.v1.StorageR\astorage\x12\x12\n" +
 	"\x04mark\x18\x02 \x01(\tR\x04mark\x12\x14\n" +
@@ -7170,7 +7263,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\x8c\x12\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xde\x12\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -7203,7 +7296,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\fRemoveVolume\x12\x1d.agent.v1.RemoveVolumeRequest\x1a\x1e.agent.v1.RemoveVolumeResponse\x12M\n" +
 	"\fResizeVolume\x12\x1d.agent.v1.ResizeVolumeRequest\x1a\x1e.agent.v1.ResizeVolumeResponse\x12P\n" +
 	"\rReleaseVolume\x12\x1e.agent.v1.ReleaseVolumeRequest\x1a\x1f.agent.v1.ReleaseVolumeResponse\x12J\n" +
-	"\vListVolumes\x12\x1c.agent.v1.ListVolumesRequest\x1a\x1d.agent.v1.ListVolumesResponse\x12M\n" +
+	"\vListVolumes\x12\x1c.agent.v1.ListVolumesRequest\x1a\x1d.agent.v1.ListVolumesResponse\x12P\n" +
+	"\rMeasureVolume\x12\x1e.agent.v1.MeasureVolumeRequest\x1a\x1f.agent.v1.MeasureVolumeResponse\x12M\n" +
 	"\fProbeStorage\x12\x1d.agent.v1.ProbeStorageRequest\x1a\x1e.agent.v1.ProbeStorageResponse\x12J\n" +
 	"\vSetNetworks\x12\x1c.agent.v1.SetNetworksRequest\x1a\x1d.agent.v1.SetNetworksResponse\x12V\n" +
 	"\x0fListConnections\x12 .agent.v1.ListConnectionsRequest\x1a!.agent.v1.ListConnectionsResponseBDZBgithub.com/cloister-dev/cloister/internal/rpc/gen/agent/v1;agentv1b\x06proto3"
@@ -7221,7 +7315,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),              // 0: agent.v1.CheckpointKind
 	(State)(0),                       // 1: agent.v1.State
@@ -7249,93 +7343,95 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*ReleaseVolumeResponse)(nil),    // 23: agent.v1.ReleaseVolumeResponse
 	(*ListVolumesRequest)(nil),       // 24: agent.v1.ListVolumesRequest
 	(*ListVolumesResponse)(nil),      // 25: agent.v1.ListVolumesResponse
-	(*ProbeStorageRequest)(nil),      // 26: agent.v1.ProbeStorageRequest
-	(*ProbeStorageResponse)(nil),     // 27: agent.v1.ProbeStorageResponse
-	(*VolumeMount)(nil),              // 28: agent.v1.VolumeMount
-	(*Peer)(nil),                     // 29: agent.v1.Peer
-	(*FetchRequest)(nil),             // 30: agent.v1.FetchRequest
-	(*FetchResponse)(nil),            // 31: agent.v1.FetchResponse
-	(*StoreRequest)(nil),             // 32: agent.v1.StoreRequest
-	(*StoreResponse)(nil),            // 33: agent.v1.StoreResponse
-	(*Parcel)(nil),                   // 34: agent.v1.Parcel
-	(*DepartRequest)(nil),            // 35: agent.v1.DepartRequest
-	(*DepartResponse)(nil),           // 36: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),           // 37: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),          // 38: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),            // 39: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),           // 40: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),            // 41: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),           // 42: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),            // 43: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),           // 44: agent.v1.ForgetResponse
-	(*GuardRequest)(nil),             // 45: agent.v1.GuardRequest
-	(*GuardResponse)(nil),            // 46: agent.v1.GuardResponse
-	(*Checkpoint)(nil),               // 47: agent.v1.Checkpoint
-	(*GuestSettings)(nil),            // 48: agent.v1.GuestSettings
-	(*PauseRequest)(nil),             // 49: agent.v1.PauseRequest
-	(*PauseResponse)(nil),            // 50: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),            // 51: agent.v1.ResumeRequest
-	(*ResumeResponse)(nil),           // 52: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),          // 53: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),         // 54: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),          // 55: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),         // 56: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),  // 57: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil), // 58: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),       // 59: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),      // 60: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),           // 61: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),          // 62: agent.v1.PutFileResponse
-	(*PushRequest)(nil),              // 63: agent.v1.PushRequest
-	(*PushResponse)(nil),             // 64: agent.v1.PushResponse
-	(*ImageConfig)(nil),              // 65: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),     // 66: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),    // 67: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                // 68: agent.v1.Resources
-	(*Sandbox)(nil),                  // 69: agent.v1.Sandbox
-	(*Ports)(nil),                    // 70: agent.v1.Ports
-	(*CreateRequest)(nil),            // 71: agent.v1.CreateRequest
-	(*CreateResponse)(nil),           // 72: agent.v1.CreateResponse
-	(*GetRequest)(nil),               // 73: agent.v1.GetRequest
-	(*GetResponse)(nil),              // 74: agent.v1.GetResponse
-	(*KillRequest)(nil),              // 75: agent.v1.KillRequest
-	(*KillResponse)(nil),             // 76: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),        // 77: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),       // 78: agent.v1.SetTimeoutResponse
-	(*MetricsRequest)(nil),           // 79: agent.v1.MetricsRequest
-	(*MetricSample)(nil),             // 80: agent.v1.MetricSample
-	(*MetricsResponse)(nil),          // 81: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),              // 82: agent.v1.LogsRequest
-	(*LogEntry)(nil),                 // 83: agent.v1.LogEntry
-	(*LogsResponse)(nil),             // 84: agent.v1.LogsResponse
-	(*BuildRequest)(nil),             // 85: agent.v1.BuildRequest
-	(*BuildStep)(nil),                // 86: agent.v1.BuildStep
-	(*BuildResponse)(nil),            // 87: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),          // 88: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),         // 89: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),    // 90: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),   // 91: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                     // 92: agent.v1.Load
-	nil,                              // 93: agent.v1.Storage.ParametersEntry
-	nil,                              // 94: agent.v1.FetchRequest.KeysEntry
-	nil,                              // 95: agent.v1.StoreRequest.KeysEntry
-	nil,                              // 96: agent.v1.ReceiveRequest.KeysEntry
-	nil,                              // 97: agent.v1.GuestSettings.EnvEntry
-	nil,                              // 98: agent.v1.ImageConfig.LabelsEntry
-	nil,                              // 99: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                              // 100: agent.v1.Sandbox.MetadataEntry
-	nil,                              // 101: agent.v1.CreateRequest.MetadataEntry
-	nil,                              // 102: agent.v1.CreateRequest.EnvEntry
-	nil,                              // 103: agent.v1.CreateRequest.KeysEntry
-	nil,                              // 104: agent.v1.LogEntry.FieldsEntry
-	nil,                              // 105: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),    // 106: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 107: google.protobuf.Duration
+	(*MeasureVolumeRequest)(nil),     // 26: agent.v1.MeasureVolumeRequest
+	(*MeasureVolumeResponse)(nil),    // 27: agent.v1.MeasureVolumeResponse
+	(*ProbeStorageRequest)(nil),      // 28: agent.v1.ProbeStorageRequest
+	(*ProbeStorageResponse)(nil),     // 29: agent.v1.ProbeStorageResponse
+	(*VolumeMount)(nil),              // 30: agent.v1.VolumeMount
+	(*Peer)(nil),                     // 31: agent.v1.Peer
+	(*FetchRequest)(nil),             // 32: agent.v1.FetchRequest
+	(*FetchResponse)(nil),            // 33: agent.v1.FetchResponse
+	(*StoreRequest)(nil),             // 34: agent.v1.StoreRequest
+	(*StoreResponse)(nil),            // 35: agent.v1.StoreResponse
+	(*Parcel)(nil),                   // 36: agent.v1.Parcel
+	(*DepartRequest)(nil),            // 37: agent.v1.DepartRequest
+	(*DepartResponse)(nil),           // 38: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),           // 39: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),          // 40: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),            // 41: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),           // 42: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),            // 43: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),           // 44: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),            // 45: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),           // 46: agent.v1.ForgetResponse
+	(*GuardRequest)(nil),             // 47: agent.v1.GuardRequest
+	(*GuardResponse)(nil),            // 48: agent.v1.GuardResponse
+	(*Checkpoint)(nil),               // 49: agent.v1.Checkpoint
+	(*GuestSettings)(nil),            // 50: agent.v1.GuestSettings
+	(*PauseRequest)(nil),             // 51: agent.v1.PauseRequest
+	(*PauseResponse)(nil),            // 52: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),            // 53: agent.v1.ResumeRequest
+	(*ResumeResponse)(nil),           // 54: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),          // 55: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),         // 56: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),          // 57: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),         // 58: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),  // 59: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil), // 60: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),       // 61: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),      // 62: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),           // 63: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),          // 64: agent.v1.PutFileResponse
+	(*PushRequest)(nil),              // 65: agent.v1.PushRequest
+	(*PushResponse)(nil),             // 66: agent.v1.PushResponse
+	(*ImageConfig)(nil),              // 67: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),     // 68: agent.v1.DescribeImageRequest
+	(*DescribeImageResponse)(nil),    // 69: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                // 70: agent.v1.Resources
+	(*Sandbox)(nil),                  // 71: agent.v1.Sandbox
+	(*Ports)(nil),                    // 72: agent.v1.Ports
+	(*CreateRequest)(nil),            // 73: agent.v1.CreateRequest
+	(*CreateResponse)(nil),           // 74: agent.v1.CreateResponse
+	(*GetRequest)(nil),               // 75: agent.v1.GetRequest
+	(*GetResponse)(nil),              // 76: agent.v1.GetResponse
+	(*KillRequest)(nil),              // 77: agent.v1.KillRequest
+	(*KillResponse)(nil),             // 78: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),        // 79: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),       // 80: agent.v1.SetTimeoutResponse
+	(*MetricsRequest)(nil),           // 81: agent.v1.MetricsRequest
+	(*MetricSample)(nil),             // 82: agent.v1.MetricSample
+	(*MetricsResponse)(nil),          // 83: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),              // 84: agent.v1.LogsRequest
+	(*LogEntry)(nil),                 // 85: agent.v1.LogEntry
+	(*LogsResponse)(nil),             // 86: agent.v1.LogsResponse
+	(*BuildRequest)(nil),             // 87: agent.v1.BuildRequest
+	(*BuildStep)(nil),                // 88: agent.v1.BuildStep
+	(*BuildResponse)(nil),            // 89: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),          // 90: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),         // 91: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),    // 92: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),   // 93: agent.v1.RemoveTemplateResponse
+	(*Load)(nil),                     // 94: agent.v1.Load
+	nil,                              // 95: agent.v1.Storage.ParametersEntry
+	nil,                              // 96: agent.v1.FetchRequest.KeysEntry
+	nil,                              // 97: agent.v1.StoreRequest.KeysEntry
+	nil,                              // 98: agent.v1.ReceiveRequest.KeysEntry
+	nil,                              // 99: agent.v1.GuestSettings.EnvEntry
+	nil,                              // 100: agent.v1.ImageConfig.LabelsEntry
+	nil,                              // 101: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                              // 102: agent.v1.Sandbox.MetadataEntry
+	nil,                              // 103: agent.v1.CreateRequest.MetadataEntry
+	nil,                              // 104: agent.v1.CreateRequest.EnvEntry
+	nil,                              // 105: agent.v1.CreateRequest.KeysEntry
+	nil,                              // 106: agent.v1.LogEntry.FieldsEntry
+	nil,                              // 107: agent.v1.BuildRequest.RunEnvEntry
+	(*timestamppb.Timestamp)(nil),    // 108: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 109: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	106, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	107, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	108, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	109, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -7344,180 +7440,182 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	93,  // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	95,  // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	106, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	108, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	107, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
-	29,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	68,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	94,  // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
-	47,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	69,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	95,  // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	69,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
-	47,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
-	48,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	107, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	107, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	107, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
-	34,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	92,  // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
-	34,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
-	29,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	96,  // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	69,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	69,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	69,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	92,  // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	109, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
+	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	96,  // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	97,  // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
+	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
+	109, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	109, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	109, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
+	94,  // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
+	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
+	98,  // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	94,  // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	68,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	106, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	48,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	97,  // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	108, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	99,  // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	69,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	107, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	69,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	109, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	47,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	69,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	48,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	68,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	65,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	98,  // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	65,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	99,  // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	68,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	100, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	101, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	68,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	100, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	106, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	106, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	106, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	102, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	108, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	108, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	108, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	106, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	108, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	107, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	107, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	70,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	28,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	68,  // 77: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	101, // 78: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	102, // 79: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	107, // 80: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	48,  // 81: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	109, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	109, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	72,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	70,  // 77: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	103, // 78: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	104, // 79: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	109, // 80: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	50,  // 81: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 82: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	29,  // 83: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	70,  // 84: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	103, // 85: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	28,  // 86: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	69,  // 87: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 88: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	69,  // 89: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	107, // 90: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	69,  // 91: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	106, // 92: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	106, // 93: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	106, // 94: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	80,  // 95: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	106, // 96: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	106, // 97: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	104, // 98: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	83,  // 99: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	48,  // 100: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	86,  // 101: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	68,  // 102: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	65,  // 103: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	105, // 104: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	48,  // 105: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	107, // 106: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	31,  // 83: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	72,  // 84: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	105, // 85: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	30,  // 86: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	71,  // 87: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	94,  // 88: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	71,  // 89: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	109, // 90: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	71,  // 91: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	108, // 92: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	108, // 93: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	108, // 94: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	82,  // 95: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	108, // 96: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	108, // 97: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	106, // 98: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	85,  // 99: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 100: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	88,  // 101: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	70,  // 102: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	67,  // 103: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	107, // 104: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	50,  // 105: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	109, // 106: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 107: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	83,  // 108: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	48,  // 109: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	47,  // 110: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	68,  // 111: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	65,  // 112: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	68,  // 113: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	68,  // 114: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	71,  // 115: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	73,  // 116: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	75,  // 117: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	77,  // 118: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	79,  // 119: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	82,  // 120: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	85,  // 121: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	88,  // 122: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	59,  // 123: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	61,  // 124: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	63,  // 125: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	90,  // 126: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	66,  // 127: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	49,  // 128: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	51,  // 129: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	53,  // 130: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	55,  // 131: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	57,  // 132: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	30,  // 133: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	32,  // 134: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	35,  // 135: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	37,  // 136: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	39,  // 137: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	41,  // 138: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	43,  // 139: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	45,  // 140: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	85,  // 108: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 109: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	49,  // 110: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	70,  // 111: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	67,  // 112: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	70,  // 113: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 114: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	73,  // 115: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	75,  // 116: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	77,  // 117: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	79,  // 118: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	81,  // 119: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	84,  // 120: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	87,  // 121: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	90,  // 122: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 123: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 124: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 125: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	92,  // 126: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 127: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 128: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 129: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 130: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 131: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 132: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 133: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 134: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 135: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 136: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 137: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 138: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 139: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 140: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
 	16,  // 141: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
 	18,  // 142: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
 	20,  // 143: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
 	22,  // 144: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
 	24,  // 145: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 146: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 147: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 148: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	72,  // 149: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	74,  // 150: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	76,  // 151: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	78,  // 152: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	81,  // 153: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	84,  // 154: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	87,  // 155: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	89,  // 156: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	60,  // 157: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	62,  // 158: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	64,  // 159: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	91,  // 160: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	67,  // 161: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	50,  // 162: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	52,  // 163: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	54,  // 164: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	56,  // 165: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	58,  // 166: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	31,  // 167: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	33,  // 168: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	36,  // 169: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	38,  // 170: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	40,  // 171: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	42,  // 172: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	44,  // 173: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	46,  // 174: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 175: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 176: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 177: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 178: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 179: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 180: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 181: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 182: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	149, // [149:183] is the sub-list for method output_type
-	115, // [115:149] is the sub-list for method input_type
+	26,  // 146: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 147: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 148: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 149: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	74,  // 150: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	76,  // 151: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	78,  // 152: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	80,  // 153: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 154: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	86,  // 155: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	89,  // 156: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	91,  // 157: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 158: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 159: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 160: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	93,  // 161: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 162: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 163: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 164: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 165: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 166: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 167: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 168: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 169: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 170: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 171: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 172: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 173: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 174: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 175: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 176: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 177: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 178: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 179: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 180: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 181: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 182: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 183: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 184: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	150, // [150:185] is the sub-list for method output_type
+	115, // [115:150] is the sub-list for method input_type
 	115, // [115:115] is the sub-list for extension type_name
 	115, // [115:115] is the sub-list for extension extendee
 	0,   // [0:115] is the sub-list for field type_name
@@ -7528,14 +7626,14 @@ func file_agent_v1_agent_proto_init() {
 	if File_agent_v1_agent_proto != nil {
 		return
 	}
-	file_agent_v1_agent_proto_msgTypes[48].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[50].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   103,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

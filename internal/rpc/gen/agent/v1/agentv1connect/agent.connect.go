@@ -104,6 +104,9 @@ const (
 	// AgentServiceListVolumesProcedure is the fully-qualified name of the AgentService's ListVolumes
 	// RPC.
 	AgentServiceListVolumesProcedure = "/agent.v1.AgentService/ListVolumes"
+	// AgentServiceMeasureVolumeProcedure is the fully-qualified name of the AgentService's
+	// MeasureVolume RPC.
+	AgentServiceMeasureVolumeProcedure = "/agent.v1.AgentService/MeasureVolume"
 	// AgentServiceProbeStorageProcedure is the fully-qualified name of the AgentService's ProbeStorage
 	// RPC.
 	AgentServiceProbeStorageProcedure = "/agent.v1.AgentService/ProbeStorage"
@@ -182,6 +185,8 @@ type AgentServiceClient interface {
 	ReleaseVolume(context.Context, *v1.ReleaseVolumeRequest) (*v1.ReleaseVolumeResponse, error)
 	// ListVolumes returns the volumes that the node stores or has attached. Nodes before 0.3 return UNIMPLEMENTED.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
+	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
+	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -387,6 +392,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("ListVolumes")),
 			connect.WithClientOptions(opts...),
 		),
+		measureVolume: connect.NewClient[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse](
+			httpClient,
+			baseURL+AgentServiceMeasureVolumeProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("MeasureVolume")),
+			connect.WithClientOptions(opts...),
+		),
 		probeStorage: connect.NewClient[v1.ProbeStorageRequest, v1.ProbeStorageResponse](
 			httpClient,
 			baseURL+AgentServiceProbeStorageProcedure,
@@ -441,6 +452,7 @@ type agentServiceClient struct {
 	resizeVolume     *connect.Client[v1.ResizeVolumeRequest, v1.ResizeVolumeResponse]
 	releaseVolume    *connect.Client[v1.ReleaseVolumeRequest, v1.ReleaseVolumeResponse]
 	listVolumes      *connect.Client[v1.ListVolumesRequest, v1.ListVolumesResponse]
+	measureVolume    *connect.Client[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse]
 	probeStorage     *connect.Client[v1.ProbeStorageRequest, v1.ProbeStorageResponse]
 	setNetworks      *connect.Client[v1.SetNetworksRequest, v1.SetNetworksResponse]
 	listConnections  *connect.Client[v1.ListConnectionsRequest, v1.ListConnectionsResponse]
@@ -725,6 +737,15 @@ func (c *agentServiceClient) ListVolumes(ctx context.Context, req *v1.ListVolume
 	return nil, err
 }
 
+// MeasureVolume calls agent.v1.AgentService.MeasureVolume.
+func (c *agentServiceClient) MeasureVolume(ctx context.Context, req *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error) {
+	response, err := c.measureVolume.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ProbeStorage calls agent.v1.AgentService.ProbeStorage.
 func (c *agentServiceClient) ProbeStorage(ctx context.Context, req *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {
 	response, err := c.probeStorage.CallUnary(ctx, connect.NewRequest(req))
@@ -819,6 +840,8 @@ type AgentServiceHandler interface {
 	ReleaseVolume(context.Context, *v1.ReleaseVolumeRequest) (*v1.ReleaseVolumeResponse, error)
 	// ListVolumes returns the volumes that the node stores or has attached. Nodes before 0.3 return UNIMPLEMENTED.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
+	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
+	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -1020,6 +1043,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("ListVolumes")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceMeasureVolumeHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceMeasureVolumeProcedure,
+		svc.MeasureVolume,
+		connect.WithSchema(agentServiceMethods.ByName("MeasureVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServiceProbeStorageHandler := connect.NewUnaryHandlerSimple(
 		AgentServiceProbeStorageProcedure,
 		svc.ProbeStorage,
@@ -1102,6 +1131,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceReleaseVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceListVolumesProcedure:
 			agentServiceListVolumesHandler.ServeHTTP(w, r)
+		case AgentServiceMeasureVolumeProcedure:
+			agentServiceMeasureVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceProbeStorageProcedure:
 			agentServiceProbeStorageHandler.ServeHTTP(w, r)
 		case AgentServiceSetNetworksProcedure:
@@ -1239,6 +1270,10 @@ func (UnimplementedAgentServiceHandler) ReleaseVolume(context.Context, *v1.Relea
 
 func (UnimplementedAgentServiceHandler) ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ListVolumes is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.MeasureVolume is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {
