@@ -1164,6 +1164,60 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/servers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the servers by name, with the leader and their replication lag. */
+        get: operations["listServers"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/servers/step-down": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make the leader finish its requests and hand over to a standby.
+         * @description The response names that standby and does not wait for the handover.
+         */
+        post: operations["stepDown"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/servers/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Remove a server that is not the leader, and the node on its host. */
+        delete: operations["removeServer"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sessions": {
         parameters: {
             query?: never;
@@ -3949,6 +4003,35 @@ export interface components {
             /** Format: uri */
             uri: string;
         };
+        /** @description One of the cluster's servers. */
+        Server: {
+            address?: string;
+            id: string;
+            /**
+             * Format: int64
+             * @description Number of replication log entries that the server has not applied.
+             */
+            lag: number;
+            /** Format: date-time */
+            last_seen_at?: string;
+            /** @description Number of disk images that the server has not copied yet. */
+            missing_images: number;
+            name: string;
+            node_id?: string;
+            /** @enum {string} */
+            role: "leader" | "standby" | "learner";
+            /** @enum {string} */
+            state: "ready" | "syncing" | "unreachable" | "unknown";
+            version: string;
+        };
+        /** @description The servers of the cluster. */
+        ServerList: {
+            /** @description How many more servers can fail before the cluster loses its quorum. */
+            fault_tolerance: number;
+            servers: components["schemas"]["Server"][];
+            term: string;
+            warnings?: string[];
+        };
         /** @description A signed-in user's session. */
         Session: {
             /** @description The client's address at sign-in. */
@@ -4085,6 +4168,11 @@ export interface components {
             started_at: string;
             templates: number;
             version: string;
+        };
+        /** @description Selects the next leader. */
+        StepDown: {
+            /** @description The ID or name of a ready standby. If it is absent, the leader chooses one. */
+            to?: string;
         };
         /** @description Defines where the files of volumes are stored. */
         StorageClass: {
@@ -7219,6 +7307,90 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             429: components["responses"]["TooManyRequests"];
+        };
+    };
+    listServers: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ServerList"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            501: components["responses"]["NotImplemented"];
+        };
+    };
+    stepDown: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["StepDown"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Server"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+        };
+    };
+    removeServer: {
+        parameters: {
+            query?: {
+                /** @description Abandon the sandboxes, volumes and VMs of its node. */
+                force?: boolean;
+            };
+            header?: never;
+            path: {
+                /** @description Server ID or name. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
         };
     };
     listSessions: {

@@ -709,6 +709,17 @@ SecondFactor:
   _: The URI to load into an authenticator app.
   uri: {format: uri}
 
+Server:
+  _: One of the cluster's servers.
+  role: {enum: [leader, standby, learner]}
+  state: {enum: [ready, syncing, unreachable, unknown]}
+  lag: Number of replication log entries that the server has not applied.
+  missing_images: Number of disk images that the server has not copied yet.
+
+ServerList:
+  _: The servers of the cluster.
+  fault_tolerance: How many more servers can fail before the cluster loses its quorum.
+
 Session:
   _: A signed-in user's session.
   address: The client's address at sign-in.
@@ -772,6 +783,10 @@ Status:
   behind: Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded.
   backup: Only for cluster administrators.
   restore_pending: A restore is not finished. Only for cluster administrators.
+
+StepDown:
+  _: Selects the next leader.
+  to: The ID or name of a ready standby. If it is absent, the leader chooses one.
 
 StorageClass:
   _: Defines where the files of volumes are stored.
