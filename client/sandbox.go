@@ -29,6 +29,8 @@ type Sandbox struct {
 	EndedAt       time.Time         `json:"ended_at,omitzero"`
 	Secure        bool              `json:"secure"`
 	AllowInternet bool              `json:"allow_internet"`
+	// Egress are the outbound rules. If they deny 0.0.0.0/0, AllowInternet is false.
+	Egress EgressRules `json:"egress,omitzero"`
 	// AutoPause pauses the sandbox at its timeout instead of killing it. AutoPauseKind is "memory" or "files".
 	AutoPause     bool   `json:"auto_pause,omitempty"`
 	AutoPauseKind string `json:"auto_pause_kind,omitempty"`
@@ -59,6 +61,8 @@ type CreateSandboxRequest struct {
 	// Resources override the template's. A field that is 0 keeps the template's value.
 	Resources     Resources `json:"resources,omitzero"`
 	AllowInternet *bool     `json:"allow_internet,omitempty"` // default true
+	// Egress are the outbound rules. With rules, AllowInternet false is the same as denying 0.0.0.0/0.
+	Egress EgressRules `json:"egress,omitzero"`
 	// AutoPause pauses the sandbox at its timeout instead of killing it. AutoPauseKind is "memory" (the default) or "files".
 	AutoPause     bool   `json:"auto_pause,omitempty"`
 	AutoPauseKind string `json:"auto_pause_kind,omitempty"`
@@ -158,6 +162,9 @@ func (c *Client) AllSandboxes(ctx context.Context, l ListSandboxesOptions) iter.
 func (c *Client) CreateSandbox(ctx context.Context, in CreateSandboxRequest) (Sandbox, error) {
 	var out Sandbox
 	_, err := c.call(ctx, http.MethodPost, "/v1/sandboxes", in, &out)
+	if err == nil && out.AllowInternet && !in.Egress.empty() && out.Egress.empty() { // older servers ignore unknown fields
+		return Sandbox{}, errors.Join(errors.New("the server is too old for outbound rules"), c.KillSandbox(ctx, out.ID))
+	}
 	return out, err
 }
 

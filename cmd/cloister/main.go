@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/vminit"
 	"github.com/cloister-dev/cloister/internal/guest"
+	"github.com/cloister-dev/cloister/internal/node/egress"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
 )
 
@@ -32,6 +33,9 @@ func main() {
 	}
 	if overlay.IsHelperProcess() {
 		os.Exit(overlay.Main())
+	}
+	if egress.IsFilterProcess() {
+		os.Exit(egress.Main())
 	}
 	args := command.Arguments()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -26,6 +26,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/node/agent"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/node/egress"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
@@ -43,7 +44,7 @@ import (
 type nodeRole struct {
 	journal *journal.Journal
 	engine  *gvisor.Engine
-	network *overlay.Node
+	network *egress.Node
 	agent   *agent.Agent
 	uplink  *uplink
 	// sentries are the binaries that engine runs sandboxes in.
@@ -86,7 +87,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	parts.journal, parts.history = jr, past
 	deps := agent.Deps{
 		Journal: jr, Engine: parts.engine, Network: parts.network, Images: images, Snapshots: saves, Sentries: parts.sentries,
-		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom,
+		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressLog: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
@@ -208,7 +209,9 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	if err != nil {
 		return nil, fmt.Errorf("open the overlay network: %w", err)
 	}
-	return &nodeRole{engine: eng, network: between, sentries: sentries}, nil
+	n := &nodeRole{engine: eng, sentries: sentries}
+	n.network = d.withEgress(n, between)
+	return n, nil
 }
 
 // selfExe is the path of the running binary, even after its file has been replaced.

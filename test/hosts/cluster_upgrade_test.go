@@ -19,6 +19,7 @@ func TestClusterUpgradeHostByHost(t *testing.T) {
 	one, two, proxy := c.Nodes[0], c.Nodes[1], c.Proxies[0]
 	s := sandboxOn(t, c, one)
 	work(t, c, proxy, s.ID)
+	createWithRules(t, c, "too old for outbound rules")
 	for _, m := range []*harness.Machine{c.Server, two, proxy, one} {
 		if m == one { // its sandboxes move to a host that is already upgraded
 			drain(t, c, one)
@@ -50,6 +51,13 @@ func TestClusterUpgradeHostByHost(t *testing.T) {
 			createInCourse(t, c, "does not support projects; upgrade the node")
 			logRejected(t, c, one, "upgrade it")
 			logRejected(t, c, proxy, "upgrade it")
+			createWithRules(t, c, "cannot enforce outbound rules")
+			if _, err := c.Client().SetSandboxEgress(t.Context(), s.ID, client.EgressRules{}); err == nil || !strings.Contains(err.Error(), "upgrade it") {
+				t.Errorf("change the outbound rules on an old node: %v", err)
+			}
+		}
+		if m == two {
+			createWithRules(t, c, "")
 		}
 	}
 	readsLogs(t, c, proxy, two)
@@ -72,6 +80,21 @@ func createInCourse(t *testing.T, c *harness.Cluster, refusal string) {
 	if after := listed(t, c.Client()); !slices.Equal(before, after) {
 		t.Errorf("the default project's sandboxes changed from %v to %v", before, after)
 	}
+}
+
+// createWithRules creates and kills a sandbox with outbound rules. If refusal is set, the create must fail with that text and leave no
+// sandbox.
+func createWithRules(t *testing.T, c *harness.Cluster, refusal string) {
+	t.Helper()
+	before := listed(t, c.Client())
+	s, err := c.Client().CreateSandbox(t.Context(), client.CreateSandboxRequest{Egress: client.EgressRules{Deny: []string{"192.0.2.7"}}})
+	if err == nil {
+		err = c.Client().KillSandbox(t.Context(), s.ID)
+	}
+	if refusal == "" && (err != nil || len(s.Egress.Deny) != 1) || refusal != "" && (err == nil || !strings.Contains(err.Error(), refusal)) {
+		t.Errorf("create a sandbox with outbound rules: %+v, %v; want error %q", s, err, refusal)
+	}
+	c.Wait("only the earlier sandboxes", func(context.Context) bool { return slices.Equal(before, listed(t, c.Client())) })
 }
 
 // listed returns the IDs of the sandboxes that a client can list.

@@ -15,11 +15,19 @@ type Compatibility struct {
 	CPUFeatures []string `json:"cpu_features,omitempty"`
 	// SecurityLevel is the node's security level. A node with a lower level cannot protect the secrets in the checkpoint.
 	SecurityLevel int `json:"rights,omitempty"`
+	// FiltersEgress means that the node enforces outbound rules. NeedsFilter means that the sandbox has such rules.
+	FiltersEgress bool `json:"-"`
+	NeedsFilter   bool `json:"needs_filter,omitempty"`
 }
+
+// CapabilityEgress is the engine capability with which a node announces that it enforces outbound rules.
+const CapabilityEgress = "egress_rules"
 
 // Compatibility returns the properties that a checkpoint created on the node depends on.
 func (n *Node) Compatibility() *Compatibility {
-	m := &Compatibility{Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel}
+	m := &Compatibility{
+		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
+	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
 	}
@@ -32,7 +40,20 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 		return true
 	}
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
-		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel
+		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter)
+}
+
+// WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
+func (m *Compatibility) WithRules(rules *EgressRules) *Compatibility {
+	if !rules.NeedFilter() {
+		return m
+	}
+	var own Compatibility
+	if m != nil {
+		own = *m
+	}
+	own.NeedsFilter = true
+	return &own
 }
 
 // ForBoot returns the properties that a sandbox depends on when it boots from saved files only.
@@ -61,6 +82,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return fmt.Sprintf("has engine %s, but the checkpoint was created by %s", m.Engine, source.Engine)
 	case !m.runs(source):
 		return fmt.Sprintf("does not fit the checkpoint: its %s is %s, but the checkpoint was created by %s", m.Engine, m.EngineVersion, source.EngineVersion)
+	case source.NeedsFilter && !m.FiltersEgress:
+		return "runs an earlier version, which cannot enforce outbound rules: upgrade it"
 	case m.SecurityLevel < source.SecurityLevel:
 		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
 	}

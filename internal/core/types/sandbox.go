@@ -52,8 +52,10 @@ type Sandbox struct {
 	EndedAt time.Time `json:"ended_at,omitzero"`
 	// Secure means that the guest agent requires an access token.
 	Secure bool `json:"secure"`
-	// AllowInternet means that the sandbox may open outbound connections.
-	AllowInternet bool `json:"allow_internet"`
+	// AllowInternet means that the sandbox may open outbound connections without rules. It is false if Egress is set, so that a version that
+	// does not know the rules blocks all traffic. See HasInternet.
+	AllowInternet bool         `json:"allow_internet"`
+	Egress        *EgressRules `json:"egress,omitempty"`
 	// GuestVersion is the version of the E2B agent API that the guest agent reports.
 	GuestVersion string `json:"guest_version,omitempty"`
 	// AutoPause means that the timeout pauses the sandbox instead of killing it. AutoPauseKind is the kind of that checkpoint.
@@ -150,4 +152,6 @@ type Node struct {
 	Machine     Resources `json:"machine,omitzero"`
 	// SecurityLevel is the security level of the node's version.
 	SecurityLevel int `json:"rights,omitempty"`
+	// FiltersEgress means that the node's version enforces outbound rules.
+	FiltersEgress bool `json:"filters_egress,omitempty"`
 }

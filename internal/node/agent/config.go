@@ -120,6 +120,8 @@ type Deps struct {
 	Engine  engine.Engine
 	Network network
 	Images  images
+	// EgressLog may be nil, and then sandboxes have empty egress logs.
+	EgressLog egressLog
 	// Snapshots stores checkpoints. The Agent calls its Recover.
 	Snapshots checkpoints
 	Server    nodev1connect.NodeServiceClient

@@ -133,7 +133,8 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 		return nil, "", err
 	}
 	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater())
-	if usesWarm {
+	// Warm sandboxes have internet access, so a restricted create must not cause warm copies of another sandbox's processes.
+	if usesWarm && (o.internet || o.from.SandboxID == "") {
 		cr.pools.demand(o)
 	}
 	for usesWarm && ctx.Err() == nil {
@@ -237,7 +238,7 @@ func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how
 // fill copies the request's settings into a record.
 func (o *createSpec) fill(r *journal.Record) {
 	r.TemplateID, r.TemplateName, r.Metadata, r.Project = o.template, o.name, o.metadata, o.project
-	r.AllowInternet, r.IdempotencyKey = o.internet, o.key
+	r.AllowInternet, r.Egress, r.IdempotencyKey = o.internet, o.egress, o.key
 	r.AutoPause, r.AutoPauseKind, r.Guest = o.autoPause, o.autoPauseKind, o.guest
 	r.AutoResume, r.Timeout, r.IdleTimeout = o.autoResume, o.timeout, o.idleTimeout
 	r.FirstTimeout, r.Ports, r.Volumes, r.Address, r.Engine = o.timeout, o.ports, o.volumes, o.address, o.engine

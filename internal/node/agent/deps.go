@@ -36,6 +36,12 @@ type networkActivity interface {
 	AwaitWanted(ctx context.Context) []types.SandboxID
 }
 
+// egressLog stores the decisions on the outbound traffic of sandboxes.
+type egressLog interface {
+	// Read returns up to limit entries after the given time, oldest first.
+	Read(id types.SandboxID, after time.Time, limit int) ([]types.EgressEntry, error)
+}
+
 // networks receives the overlay configuration from a server and reports the state of the connections.
 type networks interface {
 	SetNetworks(ctx context.Context, req *agentv1.SetNetworksRequest) (*agentv1.SetNetworksResponse, error)
@@ -75,5 +81,5 @@ func toAttachment(id types.SandboxID, n *journal.Network) guestnet.Attachment {
 
 func policyOf(r *journal.Record) guestnet.Policy {
 	member, _ := r.Membership()
-	return guestnet.Policy{AllowInternet: r.AllowInternet || r.Warm, Member: member}
+	return guestnet.Policy{AllowInternet: r.AllowInternet || r.Warm, Rules: r.Egress, Member: member}
 }

@@ -82,7 +82,8 @@ func (a *Agent) loadRecord(r *journal.Record) *instance {
 	if r.State != types.StateCreating {
 		a.indexKey(in)
 	}
-	if a.cfg.WarmMax > 0 && r.BuildID == "" && r.Engine == "" && a.pools.startable(keyOf(r)) {
+	restrictedCopy := r.Source != "" && !r.Warm && !r.AllowInternet // see creator.create
+	if a.cfg.WarmMax > 0 && r.BuildID == "" && r.Engine == "" && !restrictedCopy && a.pools.startable(keyOf(r)) {
 		a.pools.Restore(keyOf(r), r.TemplateID, r.StartedAt, r.Warm)
 	}
 	return in

@@ -42,6 +42,7 @@ type createSpec struct {
 	timeout  time.Duration // 0 means never
 	secure   bool
 	internet bool
+	egress   *types.EgressRules
 	key      string
 	custom   bool // the size is not the template's
 	guest    types.GuestSettings
@@ -71,6 +72,11 @@ func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
 		project: types.ParseProject(r.GetProject()), volumes: wire.MountsFromWire(r.GetVolumes()), engine: types.Engine(r.GetEngine()),
 	}
 	o.guest.Env = mergeEnv(o.guest.Env, r.GetEnv())
+	o.egress = wire.EgressFromWire(r.GetEgress())
+	o.internet = o.internet && o.egress == nil
+	if err := o.egress.Check(); err != nil {
+		return nil, err
+	}
 	if !image.IsDigest(o.pool.Digest) {
 		return nil, errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits; is the template built?", o.pool.Digest)
 	}

@@ -95,18 +95,26 @@ func (f *firewall) addExposure(c *nftables.Conn) error {
 }
 
 // opened matches packets from members to an opening of their network.
-func (r ruleSet) opened() []expr.Any {
-	return append(slices.Concat(ipv4(expr.CmpOpEq), loadGroup(12, unix.NFT_REG32_00)),
-		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
+func (r ruleSet) opened() []expr.Any { return atOpening(12, 16, 2) }
+
+// fromOpening matches the responses to such packets.
+func fromOpening() []expr.Any { return atOpening(16, 12, 0) }
+
+// atOpening matches packets between a member and an opening. The arguments are the offsets of their addresses and of the opening's port.
+func atOpening(member, address, port uint32) []expr.Any {
+	return append(slices.Concat(ipv4(expr.CmpOpEq), loadGroup(member, unix.NFT_REG32_00)),
+		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseNetworkHeader, Offset: address, Len: 4},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: unix.NFT_REG32_02},
-		&expr.Payload{DestRegister: unix.NFT_REG32_03, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
+		&expr.Payload{DestRegister: unix.NFT_REG32_03, Base: expr.PayloadBaseTransportHeader, Offset: port, Len: 2},
 		&expr.Lookup{SourceRegister: unix.NFT_REG32_00, SetName: setOpenings},
 	)
 }
 
+func (r ruleSet) hasOpenings() bool { return r.overlay.Range.IsValid() && len(r.exposure.Openings) > 0 }
+
 // openRule returns the rule that accepts traffic to openings, or nil if there are none.
 func (r ruleSet) openRule(when ...[]expr.Any) [][]expr.Any {
-	if !r.overlay.Range.IsValid() || len(r.exposure.Openings) == 0 {
+	if !r.hasOpenings() {
 		return nil
 	}
 	return [][]expr.Any{rule(append(when, r.opened(), verdict(expr.VerdictAccept))...)}

@@ -20,13 +20,7 @@ const (
 	socketBytes = 32 << 20
 )
 
-// permit is the firewall state of one link.
-type permit struct {
-	guest netip.Addr
-	Policy
-}
-
-// firewall keeps a node's nftables table in sync with its permits. Each change is one transaction on one or two elements. If the kernel
+// firewall keeps a node's nftables table in sync with its permits. Each change is one transaction on the elements of one link. If the kernel
 // rejects it because another process changed the table, the whole table is replaced atomically.
 type firewall struct {
 	rules ruleSet
@@ -39,6 +33,8 @@ type firewall struct {
 	conn    *nftables.Conn
 	permits map[string]permit
 	built   bool
+	// egressErr is why the table lacks the chains for outbound rules.
+	egressErr error
 	// localMembers maps the overlay addresses of local members to their links, and remoteMembers maps those of remote members to their networks. applied
 	// is the state that the table currently has, and groups numbers the networks.
 	localMembers  map[netip.Addr]string
@@ -59,9 +55,21 @@ func newFirewall(rules ruleSet, all int, host netns.NsHandle) *firewall {
 func (f *firewall) put(link string, p permit) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if err := f.checkSpans(link, &p); err != nil {
+		return err
+	}
+	if err := f.apply(link, p); err != nil {
+		return err
+	}
+	return f.checkEgress(&p)
+}
+
+// apply records the permit of a link and changes the table. The caller holds mu.
+func (f *firewall) apply(link string, p permit) error {
 	before, known := f.permits[link]
 	f.setDesired(link, p)
-	if !f.built || (known && before.guest != p.guest) {
+	retryEgress := p.Rules.NeedFilter() && !f.rules.egress
+	if !f.built || retryEgress || (known && before.guest != p.guest) {
 		return f.replace()
 	}
 	err := f.transact(func(c *nftables.Conn) error {
@@ -69,13 +77,7 @@ func (f *firewall) put(link string, p permit) error {
 		if !known {
 			errs = append(errs, c.SetAddElements(f.set(setGuests), guestElements(link, p)))
 		}
-		switch {
-		case p.AllowInternet && !before.AllowInternet:
-			errs = append(errs, c.SetAddElements(f.set(setInternet), nameElements(link)))
-		case !p.AllowInternet && before.AllowInternet:
-			errs = append(errs, c.SetDeleteElements(f.set(setInternet), nameElements(link)))
-		}
-		return errors.Join(append(errs, f.syncMembers(c, before.Member.Address, p.Member.Address))...)
+		return errors.Join(append(errs, f.syncLink(c, link, &before, &p), f.syncMembers(c, before.Member.Address, p.Member.Address))...)
 	})
 	if err != nil {
 		return f.replace()
@@ -100,30 +102,27 @@ func (f *firewall) deleteDesired(link string) {
 	delete(f.permits, link)
 }
 
-// drop removes the link from the table, and reports whether it belonged to a member of a network.
-func (f *firewall) drop(link string) (wasMember bool, err error) {
+// drop removes the link from the table, and reports whether its connections may have been translated: it had a network or outbound rules.
+func (f *firewall) drop(link string) (translated bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p, known := f.permits[link]
 	if !known {
 		return false, nil
 	}
-	wasMember = p.Member.Address.IsValid()
+	translated = p.Member.Address.IsValid() || p.Rules != nil
 	f.deleteDesired(link)
 	if !f.built {
-		return wasMember, nil
+		return translated, nil
 	}
 	err = f.transact(func(c *nftables.Conn) error {
 		err := c.SetDeleteElements(f.set(setGuests), guestElements(link, p))
-		if p.AllowInternet {
-			err = errors.Join(err, c.SetDeleteElements(f.set(setInternet), nameElements(link)))
-		}
-		return errors.Join(err, f.syncMembers(c, p.Member.Address))
+		return errors.Join(err, f.syncLink(c, link, &p, &permit{}), f.syncMembers(c, p.Member.Address))
 	})
 	if err != nil {
 		err = f.replace()
 	}
-	return wasMember, err
+	return translated, err
 }
 
 // expect records the desired state of a link, to be applied by the next rebuild.
@@ -150,9 +149,20 @@ func (f *firewall) ensure() error {
 	return f.replace()
 }
 
-// replace replaces the whole table. If it is the first on the host to use connection tracking, the conntrack limit is known only
-// afterwards, and the table is written again. The caller holds mu.
+// replace replaces the whole table. If the kernel lacks what outbound rules need, the table drops all traffic of links with rules. The
+// caller holds mu.
 func (f *firewall) replace() error {
+	f.rules.egress = true
+	if f.egressErr = f.writeWithLimit(); f.egressErr == nil {
+		return nil
+	}
+	f.rules.egress = false
+	return f.writeWithLimit()
+}
+
+// writeWithLimit writes the table with the limit on all connections. If the table is the first on the host to use connection tracking, the
+// conntrack limit is known only afterwards, and the table is written again. The caller holds mu.
+func (f *firewall) writeWithLimit() error {
 	f.rules.all = newConnBuckets(f.all)
 	err := f.write()
 	if err == nil && f.rules.all.count == 0 {
@@ -183,14 +193,16 @@ func (f *firewall) write() error {
 		}
 		accept := nftables.ChainPolicyAccept
 		for _, ch := range f.rules.chains() {
-			ref := c.AddChain(&nftables.Chain{
-				Name: ch.name, Table: t, Type: ch.kind, Hooknum: ch.hook, Priority: &ch.priority, Policy: &accept,
-			})
+			ref := &nftables.Chain{Name: ch.name, Table: t}
+			if ch.hook != nil {
+				ref.Type, ref.Hooknum, ref.Priority, ref.Policy = ch.kind, ch.hook, &ch.priority, &accept
+			}
+			c.AddChain(ref)
 			for _, exprs := range ch.rules {
 				c.AddRule(&nftables.Rule{Table: t, Chain: ref, Exprs: exprs})
 			}
 		}
-		return nil
+		return f.addRuledLinks(c)
 	})
 	if err != nil {
 		return fmt.Errorf("replace nftables table inet %s: %w", f.rules.plan.table(), err)

@@ -47,6 +47,9 @@ type Config struct {
 type Policy struct {
 	// AllowInternet permits outbound connections. Without it, even open connections are cut, and only the host can reach the sandbox.
 	AllowInternet bool
+	// Rules, if not nil, decide instead of AllowInternet. They must be valid. The firewall enforces their addresses, and redirects the traffic
+	// that their names decide to the Filter. They never open the host or Config.Denied.
+	Rules *types.EgressRules
 	// Member is the sandbox's membership in an overlay network. It has no address if there is none. Only members of the same network can
 	// reach the sandbox.
 	Member types.NetworkMember
@@ -92,7 +95,7 @@ type Manager struct {
 	builders chan struct{}
 	// wake triggers a check of the pool in Run.
 	wake chan struct{}
-	// staleAdded signals that stale has a new address.
+	// staleAdded signals that stale or restricted has a new address.
 	staleAdded chan struct{}
 
 	mu       sync.Mutex
@@ -103,6 +106,8 @@ type Manager struct {
 	prepared bool
 	// stale has the addresses whose connections are to be checked: links of released members, and members on other nodes.
 	stale map[netip.Addr]struct{}
+	// restricted has the guests whose outbound rules have changed since their connections were last checked.
+	restricted []netip.Addr
 }
 
 // releasedSlot is a released network whose link the kernel may not have deleted yet.
@@ -200,7 +205,7 @@ func (m *Manager) Acquire(ctx context.Context, id types.SandboxID, p Policy) (At
 		s, err = m.make(ctx)
 	}
 	if err == nil {
-		err = m.fw.put(m.plan.link(s.index), permit{m.plan.guest(s.index), p})
+		err = m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), p))
 	}
 	m.mu.Lock()
 	if err == nil {
@@ -280,8 +285,8 @@ func (m *Manager) discard(s *slot) error {
 	if s == nil {
 		return nil
 	}
-	wasMember, err := m.fw.drop(m.plan.link(s.index))
-	if wasMember {
+	translated, err := m.fw.drop(m.plan.link(s.index))
+	if translated {
 		m.CheckPeers(m.plan.guest(s.index))
 	}
 	closeNamespace(&s.ns)
@@ -299,10 +304,24 @@ func (m *Manager) SetPolicy(_ context.Context, id types.SandboxID, p Policy) err
 	if s == nil {
 		return errdefs.NotFoundf("sandbox %s has no network", id)
 	}
-	if err := m.fw.put(m.plan.link(s.index), permit{m.plan.guest(s.index), p}); err != nil {
+	if err := m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), p)); err != nil {
 		return fmt.Errorf("set network policy of sandbox %s: %w", id, err)
 	}
+	if p.Rules != nil {
+		m.checkDenied(m.plan.guest(s.index))
+	}
 	return nil
+}
+
+// GuestAddr returns the address of a sandbox's link, if it has a network.
+func (m *Manager) GuestAddr(id types.SandboxID) (netip.Addr, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.attached[id]
+	if s == nil {
+		return netip.Addr{}, false
+	}
+	return m.plan.guest(s.index), true
 }
 
 // Adopt takes over a network that an earlier process created and whose guest is still running. It returns ErrNotFound if the network is
@@ -331,7 +350,7 @@ func (m *Manager) Adopt(_ context.Context, a Attachment, p Policy) error {
 	m.attached[a.SandboxID] = &slot{index: index, ns: netns.None()}
 	prepared := m.prepared
 	m.mu.Unlock()
-	want := permit{m.plan.guest(index), p}
+	want := newPermit(m.plan.guest(index), p)
 	if !prepared {
 		m.fw.expect(a.Link, want) // Sweep replaces the table once, for all of them
 		return nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -181,7 +182,7 @@ func TestPolicyChangesImmediately(t *testing.T) {
 	ctx := t.Context()
 	a := l.acquire(m, "sandboxa", false)
 	web, inside := l.serveIn(l.outside, outsideAddr+":0"), l.serveGuest(a)
-	l.wantNoReach(a, web)
+	l.wantRefused(a, web)
 	must(t, m.SetPolicy(ctx, "sandboxa", Policy{AllowInternet: true}))
 	l.wantReach(a, web, hostAddr)
 	var open net.Conn
@@ -191,18 +192,15 @@ func TestPolicyChangesImmediately(t *testing.T) {
 	}))
 	defer func() { _ = open.Close() }()
 	must(t, m.SetPolicy(ctx, "sandboxa", Policy{}))
-	l.wantNoReach(a, web)
+	l.wantRefused(a, web)
 	if _, err := dial(inside, successTimeout); err != nil {
 		t.Errorf("host to a guest without internet: %v", err)
 	}
-	// Data sent on the open connection is no longer acknowledged.
 	_, err := open.Write([]byte("x"))
 	must(t, err)
-	if n := unacknowledged(t, open); n == 0 {
-		t.Error("an open connection still works after the permission was revoked")
+	if _, err := open.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("an open connection after the permission was revoked: %v, want a reset", err)
 	}
-	must(t, m.SetPolicy(ctx, "sandboxa", Policy{AllowInternet: true}))
-	eventually(t, "the connection to continue", func() bool { return unacknowledged(t, open) == 0 })
 	if err := m.SetPolicy(ctx, "nobody", Policy{}); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("SetPolicy of an unknown sandbox: %v, want %v", err, errdefs.ErrNotFound)
 	}

@@ -221,6 +221,18 @@ func (l *lab) wantNoReach(a Attachment, to netip.AddrPort) {
 	}
 }
 
+// wantRefused fails the test unless the firewall refuses a connection to a server that is listening.
+func (l *lab) wantRefused(a Attachment, to netip.AddrPort) {
+	l.tb.Helper()
+	err := l.enter(a, func() error {
+		_, err := dial(to, successTimeout)
+		return err
+	})
+	if !errors.Is(err, unix.ECONNREFUSED) {
+		l.tb.Errorf("guest %s to %s: %v, want a refusal", a.GuestAddr, to, err)
+	}
+}
+
 func isTimeout(err error) bool {
 	var n net.Error
 	return errors.As(err, &n) && n.Timeout()
@@ -288,23 +300,6 @@ func must(tb testing.TB, err error) {
 // port returns addr with a's port.
 func port(addr string, a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(netip.MustParseAddr(addr), a.Port())
-}
-
-// unacknowledged returns how many bytes the peer has not acknowledged shortly after the last write.
-func unacknowledged(tb testing.TB, c net.Conn) int {
-	tb.Helper()
-	tcp, ok := c.(*net.TCPConn)
-	if !ok {
-		tb.Fatalf("connection is a %T", c)
-	}
-	raw, err := tcp.SyscallConn()
-	must(tb, err)
-	<-time.After(100 * time.Millisecond)
-	var n int
-	var failed error
-	must(tb, raw.Control(func(fd uintptr) { n, failed = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ) }))
-	must(tb, failed)
-	return n
 }
 
 // serveGuest serves on a free port of the guest's address.

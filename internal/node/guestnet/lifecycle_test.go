@@ -61,7 +61,7 @@ func TestPool(t *testing.T) {
 	web := l.serveIn(l.outside, outsideAddr+":0")
 	a, b := l.acquire(m, "sandboxa", true), l.acquire(m, "sandboxb", false)
 	l.wantReach(a, web, hostAddr)
-	l.wantNoReach(b, web)
+	l.wantRefused(b, web)
 	eventually(t, "the pool is full again", full)
 	must(t, m.Release(ctx, "sandboxa"))
 	eventually(t, "the link is gone", func() bool { return !hasLink(a.Link) })
@@ -139,7 +139,7 @@ func TestRecovery(t *testing.T) {
 		t.Errorf("link %s of an unknown sandbox is still there", unknown.Link)
 	}
 	l.wantReach(lives, web, hostAddr)
-	l.wantNoReach(closed, web)
+	l.wantRefused(closed, web)
 	must(t, second.SetPolicy(ctx, "closed", Policy{AllowInternet: true}))
 	l.wantReach(closed, web, hostAddr)
 	fresh := l.acquire(second, "fresh", true)

@@ -228,6 +228,9 @@ func (w *wire) unguardRange() error {
 	if err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("delete unreachable route %s: %w", w.plan.prefix, err)
 	}
+	if err := w.nl.RouteDel(w.filterRoute()); err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("delete local route %s: %w", w.plan.guest(0), err)
+	}
 	return nil
 }
 

@@ -80,7 +80,7 @@ func (r ruleSet) overlayRules() overlayRules {
 	}
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 		// Only the DNAT in "inward" leads here: the address is in the overlay but belongs to no member.
-		out.input = append(out.input, rule(iif(expr.CmpOpEq, r.plan.own()), addressIs(16, r.overlay.Resolver), toPort53(protocol), accept))
+		out.input = append(out.input, rule(iif(expr.CmpOpEq, r.plan.own()), addressIs(16, r.overlay.Resolver), toPort(protocol, 53), accept))
 	}
 	return out
 }

@@ -60,7 +60,7 @@ func TestNetworkOnOneNode(t *testing.T) {
 		}
 		return nil
 	})
-	l.wantNoReach(a, l.serveIn(l.outside, outsideAddr+":0")) // a network does not give internet access
+	l.wantRefused(a, l.serveIn(l.outside, outsideAddr+":0")) // a network does not give internet access
 	t.Run("left", func(*testing.T) {
 		must(t, m.SetPolicy(t.Context(), "b", Policy{}))
 		l.wantNoReach(a, inNetwork)

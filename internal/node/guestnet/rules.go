@@ -36,9 +36,10 @@ type ruleSet struct {
 	all         connBuckets
 	overlay     Overlay
 	exposure    Exposure
+	egress      bool // the table has the chains for outbound rules
 }
 
-// chain is one base chain with its rules.
+// chain is one chain with its rules. Only a base chain has a kind, a hook and a priority.
 type chain struct {
 	name     string
 	kind     nftables.ChainType
@@ -69,6 +70,11 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 	if r.all.count > 0 {
 		out[r.all.set(t)] = nil
 	}
+	if r.egress {
+		for _, set := range r.egressSets() {
+			out[set] = nil
+		}
+	}
 	if r.overlay.Range.IsValid() {
 		s := r.overlaySets()
 		openings, shown := r.exposureSets()
@@ -83,7 +89,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 // table, so the host's other firewalls still see the packet.
 func (r ruleSet) chains() []chain {
 	established := ctState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
-	overlay, first := r.overlayRules(), r.inward()
+	overlay, first := r.overlayRules(), append(r.egressChains(), r.inward()...)
 	if r.overlay.Range.IsValid() {
 		first = append(first, r.toTunnel(), r.useChain())
 	}
@@ -100,11 +106,10 @@ func (r ruleSet) chains() []chain {
 		}, r.guarded(), r.openRule(), [][]expr.Any{
 			rule(r.toResolver(unix.IPPROTO_UDP), verdict(expr.VerdictAccept)),
 			rule(r.toResolver(unix.IPPROTO_TCP), verdict(expr.VerdictAccept)),
-			rule(destination(setDenied), verdict(expr.VerdictDrop)),
-		})},
+		}, r.block(destination(setDenied)))},
 		// Before the host's own DNAT, which would turn a connection to a published host port into a forwarded one.
 		{"local", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle, r.local(established)},
-		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, [][]expr.Any{
+		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, r.filterInput(), [][]expr.Any{
 			rule(iif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),
 			rule(established, verdict(expr.VerdictAccept)),
 		}, r.openRule(), [][]expr.Any{
@@ -112,12 +117,9 @@ func (r ruleSet) chains() []chain {
 		})},
 		{"forward", nftables.ChainTypeFilter, nftables.ChainHookForward, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.forward, [][]expr.Any{
 			rule(iif(expr.CmpOpEq, r.plan.own()), oif(expr.CmpOpEq, linkPrefix), verdict(expr.VerdictDrop)),
-		}, r.openRule(iif(expr.CmpOpEq, r.plan.own())), [][]expr.Any{
-			// This precedes the rule for established connections, so that revoking access cuts them too.
-			rule(iif(expr.CmpOpEq, r.plan.own()), lookup(expr.MetaKeyIIFNAME, setInternet, true), verdict(expr.VerdictDrop)),
-			rule(iif(expr.CmpOpEq, r.plan.own()), verdict(expr.VerdictAccept)),
+		}, r.openRule(iif(expr.CmpOpEq, r.plan.own())), r.forwardOut(), [][]expr.Any{
 			rule(oif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),
-			rule(established, verdict(expr.VerdictAccept)),
+		}, r.forwardIn(established), [][]expr.Any{
 			rule(verdict(expr.VerdictDrop)),
 		})},
 		{"outside", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource, append(overlay.outside, [][]expr.Any{
@@ -131,8 +133,8 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 		rule(iif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),
 		rule(established, verdict(expr.VerdictAccept)),
 		rule(ctState(expr.CtStateBitINVALID), verdict(expr.VerdictDrop)),
-		rule(destination(setRange), verdict(expr.VerdictDrop)), // including unassigned addresses, so that guests cannot probe which exist
 	}
+	out = append(out, r.block(destination(setRange))...) // including unassigned addresses, so that guests cannot probe which exist
 	here := []expr.Any{
 		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
@@ -140,7 +142,7 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 	if open := r.openRule(here); open != nil { // connections to openings are subject to the limits too
 		out = slices.Concat(out, r.full(here), open)
 	}
-	return slices.Concat(out, [][]expr.Any{rule(here, verdict(expr.VerdictDrop))}, r.full())
+	return slices.Concat(out, r.block(here), r.full())
 }
 
 // full drops new connections from guests that are at their limit.
@@ -168,15 +170,15 @@ func (r ruleSet) spoofed() []expr.Any {
 }
 
 func (r ruleSet) toResolver(protocol byte) []expr.Any {
-	return slices.Concat(destination(setResolvers), toPort53(protocol))
+	return slices.Concat(destination(setResolvers), toPort(protocol, 53))
 }
 
-func toPort53(protocol byte) []expr.Any {
+func toPort(protocol byte, port uint16) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{protocol}},
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{0, 53}},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(port)},
 	}
 }
 
@@ -270,53 +272,10 @@ func spanElements(list []span) []nftables.SetElement {
 	return out
 }
 
-// span is the addresses from, from+1, … to-1.
-type span struct{ from, to uint64 }
-
 // deniedSpans returns the destinations that guests must not reach. It excludes the node's own range, because responses to the host go
 // there. The other chains block all other traffic to it.
 func (r ruleSet) deniedSpans() []span {
 	return without(spans(append(types.BlockedPrefixes(), r.denied...)), spans([]netip.Prefix{r.plan.prefix}))
-}
-
-// without subtracts holes from a list of disjoint, ordered spans.
-func without(list, holes []span) []span {
-	for _, h := range holes {
-		var rest []span
-		for _, s := range list {
-			if s.from < h.from {
-				rest = append(rest, span{s.from, min(s.to, h.from)})
-			}
-			if s.to > h.to {
-				rest = append(rest, span{max(s.from, h.to), s.to})
-			}
-		}
-		list = rest
-	}
-	return list
-}
-
-// spans returns the disjoint, ordered spans that the IPv4 prefixes cover.
-func spans(prefixes []netip.Prefix) []span {
-	all := make([]span, 0, len(prefixes))
-	for _, p := range prefixes {
-		if !p.Addr().Is4() {
-			continue
-		}
-		base := p.Masked().Addr().As4()
-		from := uint64(binary.BigEndian.Uint32(base[:]))
-		all = append(all, span{from, from + 1<<(32-p.Bits())})
-	}
-	slices.SortFunc(all, func(a, b span) int { return int(int64(a.from) - int64(b.from)) }) //nolint:gosec // 32-bit values
-	var out []span
-	for _, s := range all {
-		if n := len(out); n > 0 && s.from <= out[n-1].to {
-			out[n-1].to = max(out[n-1].to, s.to)
-			continue
-		}
-		out = append(out, s)
-	}
-	return out
 }
 
 func key32(v uint64) []byte { return binary.BigEndian.AppendUint32(nil, uint32(v)) } //nolint:gosec // below 2^32

@@ -11,8 +11,8 @@ import (
 func TestMapLookupsSetDestRegister(t *testing.T) {
 	own := netip.MustParseAddr(hostOverlayAddr)
 	r := ruleSet{
-		plan:        plan{name: labName, prefix: netip.MustParsePrefix(labRange)},
-		connections: 1, all: connBuckets{count: 1, size: 1},
+		plan:   plan{name: labName, prefix: netip.MustParsePrefix(labRange)},
+		egress: true, connections: 1, all: connBuckets{count: 1, size: 1},
 		overlay: Overlay{Range: netip.MustParsePrefix(overlayRange), Resolver: netip.MustParseAddr(ownResolver)},
 		exposure: Exposure{
 			Own: own, Hosts: map[netip.Addr][]string{own: {":x"}},
@@ -37,7 +37,7 @@ func TestMapLookupsSetDestRegister(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range []string{setGroups, setInward, setOutward, setMembers, setOpenings, setShown} {
+	for _, name := range []string{setGroups, setInward, setOutward, setMembers, setOpenings, setShown, setPermits} {
 		if !seen[name] {
 			t.Errorf("no rule looks %s up", name)
 		}

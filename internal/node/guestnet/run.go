@@ -61,7 +61,7 @@ func (m *Manager) fill(ctx context.Context) {
 		s, err := m.make(ctx)
 		if err == nil {
 			// Allow internet access, the most common policy, so that Acquire usually changes no rule.
-			err = m.fw.put(m.plan.link(s.index), permit{m.plan.guest(s.index), Policy{AllowInternet: true}})
+			err = m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), Policy{AllowInternet: true}))
 		}
 		if err != nil {
 			err = errors.Join(err, m.discard(s))

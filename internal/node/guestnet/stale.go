@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"github.com/vishvananda/netlink"
@@ -26,13 +27,26 @@ func (m *Manager) CheckPeers(addresses ...netip.Addr) {
 		m.stale[a] = struct{}{}
 	}
 	m.mu.Unlock()
+	m.wakeResets()
+}
+
+// checkDenied resets the connections of a guest that its outbound rules deny. The firewall has already cut them, but the guest would not
+// notice on an idle one. Run does that in the background.
+func (m *Manager) checkDenied(guest netip.Addr) {
+	m.mu.Lock()
+	m.restricted = append(m.restricted, guest)
+	m.mu.Unlock()
+	m.wakeResets()
+}
+
+func (m *Manager) wakeResets() {
 	select {
 	case m.staleAdded <- struct{}{}:
 	default:
 	}
 }
 
-// resetStale handles the addresses that CheckPeers has queued, until ctx is done.
+// resetStale handles the addresses that CheckPeers and checkDenied have queued, until ctx is done.
 func (m *Manager) resetStale(ctx context.Context) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -43,10 +57,10 @@ func (m *Manager) resetStale(ctx context.Context) {
 		case <-m.staleAdded:
 		}
 		m.mu.Lock()
-		stale := m.stale
-		m.stale = make(map[netip.Addr]struct{})
+		stale, restricted := m.stale, m.restricted
+		m.stale, m.restricted = make(map[netip.Addr]struct{}), nil
 		m.mu.Unlock()
-		byGuest, err := m.takeFlows(stale)
+		byGuest, err := m.takeFlows(stale, restricted)
 		if err != nil {
 			m.log.WarnContext(ctx, "stale connections not reset", slog.Any("err", err))
 		}
@@ -61,9 +75,10 @@ func (m *Manager) resetStale(ctx context.Context) {
 }
 
 // takeFlows returns the TCP connections between the stale addresses and guests of this node, by the index of the guest's link.
-// It deletes the tracking entries of peers that are gone, because those translate to addresses that no longer exist.
-func (m *Manager) takeFlows(stale map[netip.Addr]struct{}) (map[int]flows, error) {
-	filter := &staleFilter{plan: m.plan, gone: m.fw.gone(stale), found: make(map[int]flows)}
+// It deletes the tracking entries of peers that are gone, because those translate to addresses that no longer exist. It treats the
+// peers that the rules of a restricted guest deny as gone.
+func (m *Manager) takeFlows(stale map[netip.Addr]struct{}, restricted []netip.Addr) (map[int]flows, error) {
+	filter := &staleFilter{plan: m.plan, gone: m.fw.gone(stale), denies: m.fw.denies(restricted), found: make(map[int]flows)}
 	err := inNamespace(m.host, func() error {
 		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, filter)
 		return err
@@ -87,11 +102,37 @@ func (f *firewall) gone(addresses map[netip.Addr]struct{}) map[netip.Addr]bool {
 	return out
 }
 
+// denies returns a function that reports whether a connection belongs to one of the guests and is denied. It uses the rules at the time of
+// its call, because the connection may be newer than the change that caused the check.
+func (f *firewall) denies(guests []netip.Addr) func(flow) bool {
+	links := make(map[netip.Addr]string, len(guests))
+	for _, a := range guests {
+		if index, err := f.rules.plan.indexOf(a); err == nil {
+			links[a] = f.rules.plan.link(index)
+		}
+	}
+	return func(c flow) bool {
+		link, listed := links[c.guest.Addr()]
+		if !listed {
+			return false
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		p, r := f.permits[link], &f.rules
+		if p.Rules == nil || r.plan.prefix.Contains(c.peer.Addr()) || r.overlay.Range.Contains(c.peer.Addr()) {
+			return false
+		}
+		_, ok := spanAt(p.permitted, addrNumber(c.peer.Addr()))
+		return !ok && !slices.ContainsFunc(r.exposure.Openings, func(o Opening) bool { return o.To == c.peer })
+	}
+}
+
 // staleFilter selects tracking entries for deletion, and collects the connections to probe.
 type staleFilter struct {
-	plan  plan
-	gone  map[netip.Addr]bool // has all stale addresses
-	found map[int]flows
+	plan   plan
+	gone   map[netip.Addr]bool // has all stale addresses
+	denies func(flow) bool
+	found  map[int]flows
 }
 
 // MatchConntrackFlow implements netlink.CustomConntrackFilter. The source of each direction is an endpoint's untranslated address.
@@ -99,6 +140,10 @@ func (s *staleFilter) MatchConntrackFlow(entry *netlink.ConntrackFlow) (remove b
 	for _, sides := range [][2]*netlink.IPTuple{{&entry.Forward, &entry.Reverse}, {&entry.Reverse, &entry.Forward}} {
 		own, other := flowOf(sides[0]), flowOf(sides[1])
 		gone, stale := s.gone[other.guest.Addr()]
+		// The egress filter resets the connections that were redirected to it.
+		if sides[0] == &entry.Forward && own.peer == other.guest && s.denies(own) {
+			gone, stale = true, true
+		}
 		if !stale {
 			continue
 		}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
+	"github.com/cloister-dev/cloister/internal/node/egress/policy"
 )
 
 const (
@@ -49,6 +50,7 @@ type entry struct {
 	Guest    netip.Addr          `json:"guest"`
 	Member   types.NetworkMember `json:"member"`
 	Internet bool                `json:"internet"`
+	Rules    *types.EgressRules  `json:"rules,omitempty"`
 }
 
 // snapshotDNS returns the node's current DNS data. Here is empty if no local sandbox is in a network.
@@ -58,7 +60,7 @@ func (n *Node) snapshotDNS() dnsSnapshot {
 	b := dnsSnapshot{Resolvers: n.cfg.Resolvers, Within: n.within, Linked: n.linked}
 	for _, a := range n.links {
 		if a.member.Address.IsValid() {
-			b.Here = append(b.Here, entry{Guest: a.guest, Member: a.member, Internet: a.internet})
+			b.Here = append(b.Here, entry{Guest: a.guest, Member: a.member, Internet: a.internet, Rules: a.rules.Rules()})
 		}
 	}
 	for _, all := range n.remote {
@@ -77,7 +79,7 @@ func (b *dnsSnapshot) node() *Node {
 		remote: byNetwork(b.Away), named: byNetwork(b.Named), linked: b.Linked,
 	}
 	for _, e := range b.Here {
-		n.links[e.Member.ID] = attached{guest: e.Guest, member: e.Member, internet: e.Internet}
+		n.links[e.Member.ID] = attached{guest: e.Guest, member: e.Member, internet: e.Internet, rules: policy.New(e.Rules)}
 		n.byLinkAddr[e.Guest] = e.Member.ID
 	}
 	return n

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/egress/policy"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -59,6 +60,8 @@ type Node struct {
 	tunnel *tunnel
 	paths  *paths
 	free   addresses
+	// logQuery may be nil. See LogQueries.
+	logQuery func(guest netip.Addr, e types.EgressEntry)
 
 	// applyMu is held while a configuration is applied.
 	applyMu sync.Mutex
@@ -91,6 +94,8 @@ type attached struct {
 	guest    netip.Addr
 	member   types.NetworkMember
 	internet bool
+	// rules decide instead of internet, unless they are nil.
+	rules *policy.Policy
 }
 
 // New returns a Node with the saved configuration. It changes nothing on the host except through the Manager.
@@ -292,9 +297,13 @@ func (n *Node) Release(ctx context.Context, id types.SandboxID) error {
 }
 
 func (n *Node) attach(id types.SandboxID, guest netip.Addr, p guestnet.Policy) {
+	a := attached{guest: guest, member: p.Member, internet: p.AllowInternet}
+	if p.Rules != nil && p.Member.Address.IsValid() {
+		a.rules = policy.New(p.Rules)
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.links[id] = attached{guest: guest, member: p.Member, internet: p.AllowInternet}
+	n.links[id] = a
 	n.byLinkAddr[guest] = id
 }
 

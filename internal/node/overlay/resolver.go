@@ -27,6 +27,10 @@ const (
 	maxUpstreamQueries = 1024
 )
 
+// LogQueries sets the function that receives the decisions of outbound rules on members' queries. It must not block. Call LogQueries before
+// Run.
+func (n *Node) LogQueries(log func(guest netip.Addr, e types.EgressEntry)) { n.logQuery = log }
+
 // runDNS serves DNS at the resolver's current address until ctx is done.
 func (n *Node) runDNS(ctx context.Context) {
 	for tries := 0; ; {
@@ -179,11 +183,23 @@ func nameOf(text string, p types.Project) (name string, below bool) {
 	return name, true
 }
 
-// forward forwards a query to the upstream servers. It requires internet access, because DNS queries can exfiltrate data.
+// forward forwards a query to the upstream servers. It requires internet access or an outbound rule, because DNS queries can exfiltrate data.
 func (r *resolver) forward(who *attached, q *dns.Msg, network string) *dns.Msg {
+	if who.rules != nil {
+		m, d := who.rules.Resolve(q, r.node.cfg.Resolvers, func(q *dns.Msg, servers []netip.Addr) *dns.Msg { return r.exchange(q, network, servers) })
+		if e, logged := d.LogEntry(q, m); logged && r.node.logQuery != nil {
+			r.node.logQuery(who.guest, e)
+		}
+		return m
+	}
 	if !who.internet {
 		return refusal(q, dns.RcodeRefused)
 	}
+	return r.exchange(q, network, r.node.cfg.Resolvers)
+}
+
+// exchange returns the first response of the servers.
+func (r *resolver) exchange(q *dns.Msg, network string, servers []netip.Addr) *dns.Msg {
 	select {
 	case r.inFlight <- struct{}{}:
 		defer func() { <-r.inFlight }()
@@ -191,7 +207,7 @@ func (r *resolver) forward(who *attached, q *dns.Msg, network string) *dns.Msg {
 		return refusal(q, dns.RcodeServerFailure)
 	}
 	c := &dns.Client{Net: network, Timeout: upstreamTimeout, UDPSize: dns.MaxMsgSize}
-	for _, server := range slices.Clone(r.node.cfg.Resolvers) {
+	for _, server := range servers {
 		if m, _, err := c.Exchange(q, netip.AddrPortFrom(server, r.port).String()); err == nil {
 			return m
 		}

@@ -40,6 +40,9 @@ func fill(tb testing.TB, v reflect.Value, name string) {
 		v.SetInt(int64(len(name)))
 	case reflect.Map:
 		v.Set(reflect.ValueOf(map[string]string{name: name}))
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(tb, v.Elem(), name)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(tb, v.Index(0), name+"0")

@@ -39,7 +39,7 @@ func TestContract(t *testing.T) {
 		{"POST", "/sandboxes/ID/fork", `{"count":1}`, 201, "sandbox"},
 		{"GET", "/sandboxes/ID/logs", "", 200, "logs logEntries"},
 		{"GET", "/sandboxes/ID/metrics", "", 200, contractMetric},
-		{"PUT", "/sandboxes/ID/network", `{}`, 501, ""},
+		{"PUT", "/sandboxes/ID/network", `{}`, 204, ""},
 		{"POST", "/sandboxes/ID/refreshes", `{"duration":60}`, 204, ""},
 		{"POST", "/sandboxes/ID/snapshots", `{"name":"saved","memory":false}`, 201, "snapshotID names"},
 		{"POST", "/sandboxes/ID/timeout", `{"timeout":600}`, 204, ""},

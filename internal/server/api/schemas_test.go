@@ -65,6 +65,8 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.DrainFailure]():              "DrainFailure",
 	reflect.TypeFor[client.DrainNodeRequest]():          "DrainNode",
 	reflect.TypeFor[client.DuplicateVMRequest]():        "DuplicateVM",
+	reflect.TypeFor[client.EgressEntry]():               "EgressEntry",
+	reflect.TypeFor[client.EgressRules]():               "EgressRules",
 	reflect.TypeFor[client.DirEntry]():                  "Entry",
 	reflect.TypeFor[client.ErrorResponse]():             "Error",
 	reflect.TypeFor[client.Event]():                     "Event",

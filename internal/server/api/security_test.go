@@ -48,7 +48,7 @@ var effects = map[effect][]string{
 	reads: {
 		"GET /healthz", "GET /readyz", "GET /health", "GET /welcome", "GET /console", "GET /console/{page...}", "GET /v1/provider", "GET /e2b/api/cli", "POST /e2b/token",
 		"GET /v1/openapi.json", "GET /v1/events", "GET /v1/projects/{name}", "GET /v1/usage", "GET /v1/status", "GET /v1/audit", "GET /v1/whoami", "GET /v1/own/access",
-		"GET /v1/sandboxes", "GET /v1/sandboxes/{id}", "GET /v1/sandboxes/{id}/logs", "GET /v1/sandboxes/{id}/metrics", "GET /v1/sandboxes/{id}/ports", "GET /v1/sandboxes/{id}/entries",
+		"GET /v1/sandboxes", "GET /v1/sandboxes/{id}", "GET /v1/sandboxes/{id}/logs", "GET /v1/sandboxes/{id}/egress/log", "GET /v1/sandboxes/{id}/metrics", "GET /v1/sandboxes/{id}/ports", "GET /v1/sandboxes/{id}/entries",
 		"GET /v2/sandboxes", "GET /sandboxes", "GET /sandboxes/metrics", "GET /sandboxes/{id}", "GET /sandboxes/{id}/metrics", "GET /sandboxes/{id}/logs", "GET /v2/sandboxes/{id}/logs",
 		"GET /v1/vms", "GET /v1/vms/{id}", "GET /v1/vms/{id}/screenshot", "GET /v1/vms/{id}/credentials", "GET /vms/{id}", "GET /v1/images", "GET /v1/images/{id}",
 		"GET /v1/workshops", "GET /v1/workshops/{id}", "GET /v1/workshops/{id}/screens", "GET /v1/workshops/{id}/place", "POST /v1/workshops/roster",
@@ -60,7 +60,7 @@ var effects = map[effect][]string{
 		"GET /v1/keys", "GET /v1/keys/{id}", "GET /api-keys", "GET /v1/own/keys", "GET /v1/sessions", "GET /v1/users", "GET /v1/users/{name}", "GET /v1/users/{name}/access",
 		"GET /v1/webhooks", "GET /v1/webhooks/{id}", "GET /v1/webhooks/{id}/deliveries",
 		// Not implemented.
-		"PUT /sandboxes/{id}/network", "PATCH /sandboxes/{id}", "POST /templates", "GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
+		"PATCH /sandboxes/{id}", "POST /templates", "GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
 		"GET /secrets", "POST /secrets", "GET /secrets/{id}", "POST /secrets/{id}", "DELETE /secrets/{id}",
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",
 	},
@@ -71,6 +71,7 @@ var effects = map[effect][]string{
 	changes: {
 		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}",
 		"POST /v2/sandboxes/{id}/connect", "POST /sandboxes/{id}/connect", "POST /sandboxes/{id}/timeout", "POST /sandboxes/{id}/refreshes", "POST /sandboxes/{id}/pause", "POST /sandboxes/{id}/resume", "DELETE /sandboxes/{id}",
+		"PUT /v1/sandboxes/{id}/egress", "PUT /sandboxes/{id}/network",
 		"PATCH /v1/templates/{id}", "DELETE /v1/templates/{id}/tags/{tag}", "DELETE /v1/templates/{id}", "DELETE /v1/builds/{id}", "DELETE /v1/snapshots/{id}",
 		"PATCH /templates/{id}", "PATCH /v2/templates/{id}", "DELETE /templates/tags", "DELETE /templates/{id}",
 		"POST /v1/volumes/{id}/recover", "POST /v1/volumes/{id}/rotate-token", "DELETE /v1/volumes/{id}", "DELETE /volumes/{id}", "PATCH /volumecontent/{id}/path", "DELETE /volumecontent/{id}/path",
@@ -137,6 +138,8 @@ var examples = map[string]string{
 	"POST /sandboxes/{id}/snapshots":         `{"name":"NEW"}`,
 	"POST /v1/sandboxes/{id}/rollback":       `{"snapshot":"SNAPSHOT"}`,
 	"POST /v1/sandboxes/{id}/timeout":        `{"timeout_seconds":60}`,
+	"PUT /v1/sandboxes/{id}/egress":          `{"deny":["192.0.2.7"]}`,
+	"PUT /sandboxes/{id}/network":            `{"denyOut":["192.0.2.7"]}`,
 	"POST /sandboxes/{id}/timeout":           `{"timeout":60}`,
 	"POST /sandboxes/{id}/connect":           `{"timeout":60}`,
 	"POST /sandboxes/{id}/resume":            `{"timeout":60}`,

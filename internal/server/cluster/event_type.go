@@ -27,6 +27,7 @@ func sandboxEvents() []EventType {
 		{"found", "a lost sandbox is available again because its node reconnected"},
 		{"adopted", "the sandbox's node restarted and found it still running"},
 		{"timeout_set", "the sandbox's timeout was changed"},
+		{"egress_set", "the sandbox's outbound rules were changed"},
 		{"out_of_memory", "the kernel killed a process in the sandbox for lack of memory"},
 		{"paused", "the sandbox was paused"},
 		{"resumed", "the sandbox was resumed"},

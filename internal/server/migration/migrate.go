@@ -135,6 +135,7 @@ func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
 		}
 	}
+	ask.MadeOn = ask.MadeOn.WithRules(box.Egress)
 	switch t, err := mg.templates.Records.Template(ctx, string(box.TemplateID)); {
 	case err == nil:
 		if err := cluster.TemplateConstraints(&ask, t); err != nil {

@@ -278,9 +278,9 @@ func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replic
 // a newer one.
 func restoreRequirements(box *types.Sandbox, on *types.Compatibility) *types.Compatibility {
 	if on == nil || box.PausedKind != types.CheckpointFiles {
-		return on.For(box)
+		return on.For(box).WithRules(box.Egress)
 	}
-	return on.ForBoot().For(box)
+	return on.ForBoot().For(box).WithRules(box.Egress)
 }
 
 // prefetches plans the prefetching of templates and snapshots.

@@ -71,6 +71,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 	n.MissingEngines = missingEngines(w.GetMissingEngines())
 	for _, e := range w.GetEngines() {
 		n.Engines = append(n.Engines, e.GetName())
+		n.FiltersEgress = n.FiltersEgress || slices.Contains(e.GetCapabilities(), types.CapabilityEgress)
 		if e.GetVersion() != "" {
 			if n.EngineVersions == nil {
 				n.EngineVersions = make(map[string]string, len(w.GetEngines()))

@@ -43,6 +43,8 @@ type CreateRequest struct {
 	Ports types.Ports `json:"Ports,omitzero"`
 	// Volumes are mounted for the sandbox's lifetime.
 	Volumes []volumes.MountRequest `json:"Volumes,omitempty"`
+	// Egress are the outbound rules. They take precedence over AllowInternet.
+	Egress *types.EgressRules `json:"Egress,omitempty"`
 	// IdempotencyKey makes a retry return the sandbox from the first request. By identifies the caller, and keys are scoped to it.
 	IdempotencyKey string `json:"IdempotencyKey"`
 	Caller         string `json:"-"`
@@ -169,6 +171,7 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	} else if b.MadeOn != nil && types.OlderGVisor(types.FirstGVisor, b.MadeOn.EngineVersion) { // an older gVisor may not read its files
 		req.MadeOn = &types.Compatibility{EngineVersion: b.MadeOn.EngineVersion}
 	}
+	req.MadeOn = req.MadeOn.WithRules(wire.EgressFromWire(msg.GetEgress()))
 	if err := cluster.TemplateConstraints(&req, t); err != nil {
 		return req, err
 	}
@@ -189,7 +192,7 @@ func (c *Manager) validate(req *CreateRequest) error {
 	if req.AutoResume && req.AutoPause && req.AutoPauseKind == types.CheckpointFiles {
 		return errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
 	}
-	return errors.Join(cluster.CheckMetadata(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check())
+	return errors.Join(cluster.CheckMetadata(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
 }
 
 // ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.
@@ -210,10 +213,10 @@ func (c *Manager) createMessage(t types.Template, b types.Build, req CreateReque
 	msg := &agentv1.CreateRequest{
 		Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
 		Resources: wire.ResourcesToWire(want), Metadata: req.Metadata, Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
-		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet, IdempotencyKey: req.IdempotencyKey,
+		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
 		CustomSize: want != own, Guest: wire.GuestToWire(b.Guest), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),
-		OwnToken: c.ownTokens(),
+		OwnToken: c.ownTokens(), Egress: wire.EgressToWire(req.Egress),
 	}
 	if req.AutoPause {
 		kind, err := wire.KindToWire(req.AutoPauseKind)

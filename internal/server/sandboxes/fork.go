@@ -52,8 +52,8 @@ func ForkIDs(forks []Fork) []string {
 	return ids
 }
 
-// Fork copies a running sandbox with its processes, memory, files, metadata and environment. The source continues to run. Each fork
-// succeeds or fails independently.
+// Fork copies a running sandbox with its processes, memory, files, metadata, environment and outbound rules. The source continues to run.
+// Each fork succeeds or fails independently.
 // Errors of the whole call: ErrInvalid, ErrNotFound, ErrConflict for a sandbox that is paused or on a cordoned node,
 // ErrUnavailable.
 func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest) ([]Fork, error) {
@@ -105,7 +105,7 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 		Resources: p.GetResources(), Metadata: box.Metadata, Timeout: wire.TimeoutToWire(timeout), Secure: box.Secure,
 		AllowInternet: box.AllowInternet, CustomSize: true, CheckpointId: p.GetId(), Guest: p.GetGuest(), AutoPause: box.AutoPause,
 		AutoResume: box.AutoResume, IdleTimeout: box.IdleTimeout, Ports: wire.PortsToWire(box.Ports),
-		Project: string(box.Project), Volumes: wire.MountsToWire(box.Volumes), Engine: string(box.Engine),
+		Project: string(box.Project), Volumes: wire.MountsToWire(box.Volumes), Engine: string(box.Engine), Egress: wire.EgressToWire(box.Egress),
 	}
 	if box.AutoPause && box.AutoPauseKind == types.CheckpointFiles {
 		msg.AutoPauseKind = agentv1.CheckpointKind_CHECKPOINT_KIND_FILES

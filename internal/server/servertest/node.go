@@ -34,6 +34,8 @@ type Node struct {
 	Capacity types.Resources
 	// Address is the HOST:PORT at which other members reach it, or empty.
 	Address string
+	// NoEgressFilter means that it does not announce outbound rules, as nodes of earlier versions.
+	NoEgressFilter bool
 	// EngineVersion and CPUFeatures are sent at registration.
 	EngineVersion string
 	CPUFeatures   []string
@@ -216,10 +218,10 @@ func (n *Node) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1
 		AllowInternet: req.GetAllowInternet(), GuestVersion: GuestVersion,
 		AutoPause: req.GetAutoPause(), AutoPauseKind: req.GetAutoPauseKind(), AutoResume: req.GetAutoResume(), Timeout: req.GetTimeout(), ImageDigest: req.GetImageDigest(),
 		IdleTimeout: req.GetIdleTimeout(), FirstTimeout: req.GetTimeout(), Ports: req.GetPorts(), Project: req.GetProject(), Volumes: req.GetVolumes(), Engine: req.GetEngine(),
-		NetworkAddress: n.addressFor(req.GetMetadata()),
+		NetworkAddress: n.addressFor(req.GetMetadata()), Egress: req.GetEgress(),
 	}
 	if n.Old {
-		b.Ports, b.Project, b.Volumes, b.NetworkAddress = nil, "", nil, ""
+		b.Ports, b.Project, b.Volumes, b.NetworkAddress, b.Egress = nil, "", nil, "", nil
 	} else if req.GetOwnToken() && req.GetSecure() {
 		b.AgentToken = "agent-" + b.GetId()
 	}

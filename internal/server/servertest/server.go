@@ -112,8 +112,12 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	if n.Old {
 		rights = 0
 	}
+	var capabilities []string
+	if !n.Old && !n.NoEgressFilter {
+		capabilities = []string{types.CapabilityEgress}
+	}
 	n.mu.Unlock()
-	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion}}
+	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion, Capabilities: capabilities}}
 	if n.Machines {
 		engines = append(engines, &nodev1.Engine{Name: types.EngineQEMU.NodeCapability(), Version: "7.2"})
 	}

@@ -188,10 +188,27 @@ sandboxTest('metrics respect the time range; logs have a default limit', async (
   }
 })
 
+// The test sends no traffic. internal/node/egress and test/hosts/matrix do, in closed networks.
+sandboxTest('outbound rules are set at creation and replaced by updateNetwork', async () => {
+  const s = await Sandbox.create({ network: { allowOut: ['*.a.test', '192.0.2.1'], denyOut: ['0.0.0.0/0'] } })
+  try {
+    const rules = async () => { const { network } = await s.getInfo(); return [network.allowOut ?? [], network.denyOut ?? []] }
+    assert.deepEqual(await rules(), [['*.a.test', '192.0.2.1'], ['0.0.0.0/0']])
+    await s.updateNetwork({ denyOut: ['192.0.2.0/24'] })
+    await assert.rejects(s.updateNetwork({ denyOut: ['a.test'] }), /invalid denied CIDR a.test/)
+    assert.deepEqual(await rules(), [[], ['192.0.2.0/24']])
+    await s.updateNetwork({ allowInternetAccess: false })
+    assert.deepEqual(await rules(), [[], ['0.0.0.0/0']])
+    await s.updateNetwork({})
+    assert.deepEqual(await rules(), [[], []])
+  } finally {
+    await s.kill()
+  }
+})
+
 sandboxTest('unimplemented features fail immediately', async (s) => {
   const attempts = {
-    'network update': () => s.updateNetwork({ denyOut: ['192.0.2.1'] }),
-    'egress rules': () => Sandbox.create({ network: { allowOut: ['192.0.2.1'], denyOut: ['0.0.0.0/0'] } }),
+    'header injection': () => s.updateNetwork({ rules: { 'a.test': [{ transform: { headers: { A: 'b' } } }] } }),
     secrets: () => Secret.create('NAME', 'value'),
   }
   for (const [what, attempt] of Object.entries(attempts)) {

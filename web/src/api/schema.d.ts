@@ -851,6 +851,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/sandboxes/{id}/egress": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Replace a running sandbox's outbound rules.
+         * @description Connections that the new rules deny are reset. Empty rules give the sandbox internet access.
+         */
+        put: operations["setEgress"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sandboxes/{id}/egress/log": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get a sandbox's egress log, oldest first.
+         * @description Only sandboxes with outbound rules have entries.
+         */
+        get: operations["getEgressLog"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sandboxes/{id}/entries": {
         parameters: {
             query?: never;
@@ -2867,6 +2907,8 @@ export interface components {
             auto_pause_kind?: "memory" | "files";
             /** @description Resume the paused sandbox when a request arrives. */
             auto_resume?: boolean;
+            /** @description Outbound rules. With rules, allow_internet false is the same as denying 0.0.0.0/0. */
+            egress?: components["schemas"]["EgressRules"];
             env?: {
                 [key: string]: string;
             };
@@ -3254,6 +3296,44 @@ export interface components {
              * @enum {string}
              */
             placement?: "spread" | "binpack" | "round_robin" | "sticky";
+        };
+        /** @description A decision on a sandbox's connection or DNS query, or the end of a connection. */
+        EgressEntry: {
+            address?: string;
+            /** @description Marks the second entry of a connection that was allowed by name, which has the byte counts. */
+            closed?: boolean;
+            /** @description The host name that the sandbox sent. */
+            name?: string;
+            port?: number;
+            /** @description dns, http or tls for a decision by name. Otherwise tcp, udp, icmp or the number of the IP protocol. */
+            protocol: string;
+            /** @description Explains a denial that no rule caused, or why an allowed connection failed. */
+            reason?: string;
+            /** Format: int64 */
+            received_bytes?: number;
+            /** @description The rule that decided. Absent if none matched. */
+            rule?: string;
+            /** Format: int64 */
+            sent_bytes?: number;
+            /**
+             * Format: int64
+             * @description Number of entries before this one that the log's rate limit dropped.
+             */
+            skipped?: number;
+            /**
+             * Format: date-time
+             * @description Increases strictly within one log.
+             */
+            time: string;
+            /** @enum {string} */
+            verdict: "allowed" | "denied";
+        };
+        /** @description A sandbox's outbound rules. allow takes precedence over deny, and a destination that matches neither is allowed. */
+        EgressRules: {
+            /** @description Addresses, ranges and host names, such as example.org or *.example.org. Names apply to TCP ports 80 and 443, and require 0.0.0.0/0 in deny. */
+            allow?: string[];
+            /** @description Addresses and ranges. */
+            deny?: string[];
         };
         /** @description A directory entry. */
         Entry: {
@@ -3873,6 +3953,8 @@ export interface components {
             auto_pause_kind?: "memory" | "files";
             /** @description A request resumes it while it is paused. */
             auto_resume?: boolean;
+            /** @description Its outbound rules. If they deny 0.0.0.0/0, allow_internet is false. */
+            egress?: components["schemas"]["EgressRules"];
             /**
              * Format: date-time
              * @description When its timeout expires. Absent if it has none.
@@ -6608,6 +6690,80 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    setEgress: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["EgressRules"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    getEgressLog: {
+        parameters: {
+            query?: {
+                /** @description Only entries after this time. Pass the last entry's time to get the next page. */
+                after?: string;
+                /** @description Maximum number of entries. */
+                limit?: number;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["EgressEntry"][];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };

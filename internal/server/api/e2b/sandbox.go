@@ -3,7 +3,6 @@ package e2b
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -45,7 +44,7 @@ func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 		{Method: "GET", Path: "/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a sandbox's metrics."},
 		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log."},
 		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy)."},
-		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.unsupported("changing the network of a running sandbox"), Permission: rbac.ViewProject, Summary: unsupportedSummary},
+		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.updateNetwork, Permission: rbac.UseProject, Summary: "Replace a running sandbox's outbound rules."},
 		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.unsupported("changing the metadata of a sandbox"), Permission: rbac.ViewProject, Summary: unsupportedSummary},
 	}
 }
@@ -55,9 +54,6 @@ const (
 	defaultTimeout    = 300
 	defaultTimeoutOld = 15
 )
-
-// allTraffic in denyOut is E2B's second way to disable internet access.
-const allTraffic = "0.0.0.0/0"
 
 func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 	return h.createWith(w, r, defaultTimeout, false)
@@ -116,12 +112,13 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 		return sandboxes.CreateRequest{}, err
 	}
 	internet := n.AllowInternetAccess == nil || *n.AllowInternetAccess
-	if len(n.Network.DenyOut) > 0 {
-		internet = false
+	rules, err := types.NewEgressRules(n.Network.AllowOut, n.Network.DenyOut, internet)
+	if err != nil {
+		return sandboxes.CreateRequest{}, err
 	}
 	return sandboxes.CreateRequest{
 		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life,
-		AllowInternet: internet, AutoPause: n.AutoPause, AutoPauseKind: kind(n.AutoPauseMemory),
+		AllowInternet: internet && rules == nil, Egress: rules, AutoPause: n.AutoPause, AutoPauseKind: kind(n.AutoPauseMemory),
 		AutoResume: n.AutoResume.Enabled, IdleTimeout: n.IdleTimeout, Ports: ports, Volumes: n.volumes(),
 	}, nil
 }
@@ -152,22 +149,6 @@ func (n *newSandbox) checkSupported() error {
 		return notSupported("iam: workload identity")
 	}
 	return n.Network.checkSupported()
-}
-
-func (n *network) checkSupported() error {
-	// Denying everything and allowing nothing is the same as allow_internet_access false.
-	denyAll := len(n.AllowOut) == 0 && slices.Equal(n.DenyOut, []string{allTraffic})
-	switch {
-	case len(n.AllowOut) > 0, len(n.DenyOut) > 0 && !denyAll:
-		return notSupported("network: filtering by destination")
-	case len(n.Rules) > 0:
-		return notSupported("network.rules: transforming requests")
-	case len(n.EgressProxy) > 0:
-		return notSupported("network.egressProxy: an egress proxy")
-	case len(n.DNSServers) > 0:
-		return notSupported("network.dnsServers: setting DNS servers for domains in allowOut")
-	}
-	return nil
 }
 
 // ports returns the access settings of the sandbox's ports.

@@ -40,14 +40,19 @@ type newSandbox struct {
 
 // network is the network configuration in a create request.
 type network struct {
-	AllowOut           []string                   `json:"allowOut"`
-	DenyOut            []string                   `json:"denyOut"`
-	Rules              map[string]json.RawMessage `json:"rules"`
-	EgressProxy        map[string]json.RawMessage `json:"egressProxy"`
-	DNSServers         []string                   `json:"dnsServers"`
-	AllowPublicTraffic *bool                      `json:"allowPublicTraffic"`
-	MaskRequestHost    string                     `json:"maskRequestHost"`
-	HTTPSPorts         []int64                    `json:"httpsPorts"`
+	outbound
+	AllowPublicTraffic *bool   `json:"allowPublicTraffic"`
+	MaskRequestHost    string  `json:"maskRequestHost"`
+	HTTPSPorts         []int64 `json:"httpsPorts"`
+}
+
+// outbound is the part of the network configuration that can change while a sandbox runs.
+type outbound struct {
+	AllowOut    []string                   `json:"allowOut"`
+	DenyOut     []string                   `json:"denyOut"`
+	Rules       map[string]json.RawMessage `json:"rules"`
+	EgressProxy map[string]json.RawMessage `json:"egressProxy"`
+	DNSServers  []string                   `json:"dnsServers"`
 }
 
 // sandboxWire is the response to create and connect.
@@ -182,7 +187,7 @@ func stateToWire(s types.SandboxState) string {
 func (h *sandboxHandler) detailToWire(b types.Sandbox) detailWire {
 	w := detailWire{
 		listedWire: listedToWire(b), Reason: b.Reason, Domain: h.domain,
-		AllowInternetAccess: b.AllowInternet, Network: networkWire{
+		AllowInternetAccess: b.HasInternet(), Network: networkWire{
 			AllowPublicTraffic: !b.Ports.Closed, MaskRequestHost: b.Ports.Host, HTTPSPorts: b.Ports.HTTPS.All(),
 		},
 		Lifecycle: lifecycleWire{OnTimeout: "kill", AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout},
@@ -196,8 +201,10 @@ func (h *sandboxHandler) detailToWire(b types.Sandbox) detailWire {
 			w.PauseMode = "filesystem"
 		}
 	}
-	if !b.AllowInternet {
-		w.Network.DenyOut = []string{allTraffic}
+	if b.Egress != nil {
+		w.Network.AllowOut, w.Network.DenyOut = b.Egress.Allow, b.Egress.Deny
+	} else if !b.AllowInternet {
+		w.Network.DenyOut = []string{types.AllTraffic}
 	}
 	return w
 }

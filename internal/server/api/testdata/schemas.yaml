@@ -175,6 +175,7 @@ CreateSandbox:
     default: 300
   resources: Nonzero values override the template's.
   allow_internet: {default: true}
+  egress: Outbound rules. With rules, allow_internet false is the same as denying 0.0.0.0/0.
   auto_pause: Pause the sandbox on timeout instead of killing it.
   auto_pause_kind:
     description: "What an automatic pause saves: memory and files, or only files, from which the sandbox boots again."
@@ -366,6 +367,22 @@ DuplicateVM:
     enum: [spread, binpack, round_robin, sticky]
   "off": Do not start it.
   metadata: May contain cloister.dev/node-selector, node-affinity, tolerations and sticky-key, as for a sandbox.
+
+EgressEntry:
+  _: A decision on a sandbox's connection or DNS query, or the end of a connection.
+  time: Increases strictly within one log.
+  protocol: "dns, http or tls for a decision by name. Otherwise tcp, udp, icmp or the number of the IP protocol."
+  name: The host name that the sandbox sent.
+  verdict: {enum: [allowed, denied]}
+  rule: The rule that decided. Absent if none matched.
+  reason: Explains a denial that no rule caused, or why an allowed connection failed.
+  closed: Marks the second entry of a connection that was allowed by name, which has the byte counts.
+  skipped: Number of entries before this one that the log's rate limit dropped.
+
+EgressRules:
+  _: A sandbox's outbound rules. allow takes precedence over deny, and a destination that matches neither is allowed.
+  allow: "Addresses, ranges and host names, such as example.org or *.example.org. Names apply to TCP ports 80 and 443, and require 0.0.0.0/0 in deny."
+  deny: Addresses and ranges.
 
 Entry:
   _: A directory entry.
@@ -661,6 +678,7 @@ Sandbox:
   reason: Why it failed or was lost.
   generation: Increases by one with each change.
   end_at: When its timeout expires. Absent if it has none.
+  egress: Its outbound rules. If they deny 0.0.0.0/0, allow_internet is false.
   auto_pause: The timeout pauses it instead of killing it.
   auto_pause_kind:
     description: What an automatic pause saves.

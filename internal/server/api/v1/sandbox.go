@@ -107,6 +107,23 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Responses: httpio.OK[[]client.LogEntry](), Errors: []int{400, 404, 503},
 		},
 		{
+			Method: "PUT", Path: "/v1/sandboxes/{id}/egress", Handle: h.setEgress, Permission: rbac.UseProject,
+			ID: "setEgress", Summary: "Replace a running sandbox's outbound rules.",
+			Description: "Connections that the new rules deny are reset. Empty rules give the sandbox internet access.",
+			Params:      []httpio.Param{sandboxParam},
+			Request:     httpio.JSONBody[client.EgressRules](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
+			Method: "GET", Path: "/v1/sandboxes/{id}/egress/log", Handle: h.egressLog, Permission: rbac.ViewProject,
+			ID: "getEgressLog", Summary: "Get a sandbox's egress log, oldest first.",
+			Description: "Only sandboxes with outbound rules have entries.",
+			Params: []httpio.Param{
+				sandboxParam, httpio.QueryParam[time.Time]("after", "Only entries after this time. Pass the last entry's time to get the next page."),
+				httpio.QueryParam[int]("limit", "Maximum number of entries.").Between(1, types.MaxEgressEntries, defaultEgressEntries),
+			},
+			Responses: httpio.OK[[]client.EgressEntry](), Errors: []int{400, 404, 501, 503},
+		},
+		{
 			Method: "GET", Path: "/v1/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject,
 			ID: "getMetrics", Summary: "Get a sandbox's resource usage samples, oldest first.",
 			Params:    []httpio.Param{sandboxParam, startParam, httpio.QueryParam[time.Time]("end", "End of the time range.")},
@@ -180,10 +197,15 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 	if err := httpio.CallerOf(r).CheckAttachments(len(body.Volumes), body.Metadata); err != nil {
 		return err
 	}
+	internet := body.AllowInternet == nil || *body.AllowInternet
+	rules, err := types.NewEgressRules(body.Egress.Allow, body.Egress.Deny, internet)
+	if err != nil {
+		return err
+	}
 	box, err := h.sandboxes.Create(r.Context(), sandboxes.CreateRequest{
 		Template: body.Template, Metadata: body.Metadata, Env: body.Env, Timeout: life,
 		Resources: types.Resources(body.Resources), Secure: true,
-		AllowInternet: body.AllowInternet == nil || *body.AllowInternet, IdempotencyKey: r.Header.Get("Idempotency-Key"), Caller: httpio.CallerOf(r).KeyID,
+		AllowInternet: internet, Egress: rules, IdempotencyKey: r.Header.Get("Idempotency-Key"), Caller: httpio.CallerOf(r).KeyID,
 		AutoPause: body.AutoPause, AutoPauseKind: types.CheckpointKind(body.AutoPauseKind),
 		AutoResume: body.AutoResume, IdleTimeout: body.IdleTimeout, Volumes: each(body.Volumes, mountFromWire),
 	})

@@ -54,8 +54,11 @@ func sandboxToWire(b types.Sandbox) client.Sandbox {
 		ID: string(b.ID), NodeID: string(b.NodeID), TemplateID: string(b.TemplateID), Template: b.TemplateName,
 		Project: b.Project.String(), State: string(b.State), Reason: b.Reason, Generation: b.Generation, Resources: resourcesToWire(b.Resources),
 		Metadata: b.Metadata, StartedAt: b.StartedAt, EndAt: b.EndAt, EndedAt: b.EndedAt, Secure: b.Secure,
-		AllowInternet: b.AllowInternet, AutoPause: b.AutoPause, AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout,
+		AllowInternet: b.HasInternet(), AutoPause: b.AutoPause, AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout,
 		PausedAt: b.PausedAt, PausedKind: string(b.PausedKind), PausedBytes: b.PausedBytes, NetworkAddress: b.Address, Engine: string(b.Engine),
+	}
+	if b.Egress != nil {
+		w.Egress = client.EgressRules(*b.Egress)
 	}
 	if len(b.Volumes) > 0 {
 		w.Volumes = each(b.Volumes, mountToWire)

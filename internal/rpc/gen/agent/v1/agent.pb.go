@@ -4550,6 +4550,8 @@ type Sandbox struct {
 	Engine string `protobuf:"bytes,33,opt,name=engine,proto3" json:"engine,omitempty"`
 	// The gVisor version that it last ran on. Nodes of 0.1 and 0.2 leave it empty; they all have the same version.
 	EngineVersion string `protobuf:"bytes,34,opt,name=engine_version,json=engineVersion,proto3" json:"engine_version,omitempty"`
+	// Its outbound rules. If they are set, allow_internet is false, so that a node that ignores them blocks all traffic.
+	Egress        *EgressRules `protobuf:"bytes,35,opt,name=egress,proto3" json:"egress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4822,6 +4824,66 @@ func (x *Sandbox) GetEngineVersion() string {
 	return ""
 }
 
+func (x *Sandbox) GetEgress() *EgressRules {
+	if x != nil {
+		return x.Egress
+	}
+	return nil
+}
+
+// EgressRules are outbound rules, as types.EgressRules defines them.
+type EgressRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Allow         []string               `protobuf:"bytes,1,rep,name=allow,proto3" json:"allow,omitempty"`
+	Deny          []string               `protobuf:"bytes,2,rep,name=deny,proto3" json:"deny,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EgressRules) Reset() {
+	*x = EgressRules{}
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EgressRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EgressRules) ProtoMessage() {}
+
+func (x *EgressRules) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
+func (*EgressRules) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *EgressRules) GetAllow() []string {
+	if x != nil {
+		return x.Allow
+	}
+	return nil
+}
+
+func (x *EgressRules) GetDeny() []string {
+	if x != nil {
+		return x.Deny
+	}
+	return nil
+}
+
 // Ports configures how the proxy reaches a sandbox's ports, except the agent's.
 type Ports struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4837,7 +4899,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +4911,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +4924,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -4925,14 +4987,16 @@ type CreateRequest struct {
 	// The volumes must already be on the node.
 	Volumes []*VolumeMount `protobuf:"bytes,24,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// The engine; empty for gVisor. Only nodes that advertise another engine support it.
-	Engine        string `protobuf:"bytes,25,opt,name=engine,proto3" json:"engine,omitempty"`
+	Engine string `protobuf:"bytes,25,opt,name=engine,proto3" json:"engine,omitempty"`
+	// As in Sandbox.
+	Egress        *EgressRules `protobuf:"bytes,26,opt,name=egress,proto3" json:"egress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5008,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4957,7 +5021,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -5135,6 +5199,13 @@ func (x *CreateRequest) GetEngine() string {
 	return ""
 }
 
+func (x *CreateRequest) GetEgress() *EgressRules {
+	if x != nil {
+		return x.Egress
+	}
+	return nil
+}
+
 type CreateResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
@@ -5145,7 +5216,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5157,7 +5228,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5170,7 +5241,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -5196,7 +5267,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5208,7 +5279,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5221,7 +5292,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetRequest) GetId() string {
@@ -5240,7 +5311,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5323,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5336,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -5289,7 +5360,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5301,7 +5372,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5314,7 +5385,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *KillRequest) GetId() string {
@@ -5353,7 +5424,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5365,7 +5436,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5378,7 +5449,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 type SetTimeoutRequest struct {
@@ -5396,7 +5467,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5479,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5492,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -5461,7 +5532,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5473,7 +5544,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5486,12 +5557,347 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
 	if x != nil {
 		return x.Sandbox
+	}
+	return nil
+}
+
+type SetEgressRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Unset removes the rules, and gives the sandbox internet access.
+	Egress        *EgressRules `protobuf:"bytes,2,opt,name=egress,proto3" json:"egress,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEgressRequest) Reset() {
+	*x = SetEgressRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEgressRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEgressRequest) ProtoMessage() {}
+
+func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
+func (*SetEgressRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *SetEgressRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetEgressRequest) GetEgress() *EgressRules {
+	if x != nil {
+		return x.Egress
+	}
+	return nil
+}
+
+type SetEgressResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEgressResponse) Reset() {
+	*x = SetEgressResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEgressResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEgressResponse) ProtoMessage() {}
+
+func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
+func (*SetEgressResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *SetEgressResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
+type EgressLogRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Only entries after this time.
+	After         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EgressLogRequest) Reset() {
+	*x = EgressLogRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EgressLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EgressLogRequest) ProtoMessage() {}
+
+func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
+func (*EgressLogRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *EgressLogRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *EgressLogRequest) GetAfter() *timestamppb.Timestamp {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *EgressLogRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// EgressEntry is a line of an egress log, as types.EgressEntry defines it.
+type EgressEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	Protocol      string                 `protobuf:"bytes,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	Port          uint32                 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`
+	Verdict       string                 `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	Rule          string                 `protobuf:"bytes,7,opt,name=rule,proto3" json:"rule,omitempty"`
+	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	Closed        bool                   `protobuf:"varint,9,opt,name=closed,proto3" json:"closed,omitempty"`
+	SentBytes     int64                  `protobuf:"varint,10,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	ReceivedBytes int64                  `protobuf:"varint,11,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"`
+	Skipped       int64                  `protobuf:"varint,12,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EgressEntry) Reset() {
+	*x = EgressEntry{}
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EgressEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EgressEntry) ProtoMessage() {}
+
+func (x *EgressEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
+func (*EgressEntry) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *EgressEntry) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *EgressEntry) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetRule() string {
+	if x != nil {
+		return x.Rule
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *EgressEntry) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *EgressEntry) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *EgressEntry) GetReceivedBytes() int64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
+func (x *EgressEntry) GetSkipped() int64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+type EgressLogResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []*EgressEntry         `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EgressLogResponse) Reset() {
+	*x = EgressLogResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EgressLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EgressLogResponse) ProtoMessage() {}
+
+func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
+func (*EgressLogResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *EgressLogResponse) GetEntries() []*EgressEntry {
+	if x != nil {
+		return x.Entries
 	}
 	return nil
 }
@@ -5507,7 +5913,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5519,7 +5925,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5532,7 +5938,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -5573,7 +5979,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5991,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +6004,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -5666,7 +6072,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +6084,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +6097,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -5712,7 +6118,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +6130,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +6143,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -5775,7 +6181,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5787,7 +6193,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5800,7 +6206,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -5847,7 +6253,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +6265,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +6278,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -5926,7 +6332,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5938,7 +6344,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5951,7 +6357,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -6108,7 +6514,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6120,7 +6526,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6539,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BuildStep) GetType() string {
@@ -6173,7 +6579,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6185,7 +6591,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6198,7 +6604,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -6221,7 +6627,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6639,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6652,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6311,7 +6717,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6323,7 +6729,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6336,7 +6742,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -6468,7 +6874,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6480,7 +6886,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6493,7 +6899,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -6518,7 +6924,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6530,7 +6936,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6543,7 +6949,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 type Load struct {
@@ -6565,7 +6971,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6983,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6996,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7010,7 +7416,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tmilli_cpu\x18\x01 \x01(\x03R\bmilliCpu\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\x9d\v\n" +
+	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xcc\v\n" +
 	"\aSandbox\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1f\n" +
@@ -7054,14 +7460,18 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\avolumes\x18\x1f \x03(\v2\x15.agent.v1.VolumeMountR\avolumes\x12'\n" +
 	"\x0fnetwork_address\x18  \x01(\tR\x0enetworkAddress\x12\x16\n" +
 	"\x06engine\x18! \x01(\tR\x06engine\x12%\n" +
-	"\x0eengine_version\x18\" \x01(\tR\rengineVersion\x1a;\n" +
+	"\x0eengine_version\x18\" \x01(\tR\rengineVersion\x12-\n" +
+	"\x06egress\x18# \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"I\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"7\n" +
+	"\vEgressRules\x12\x14\n" +
+	"\x05allow\x18\x01 \x03(\tR\x05allow\x12\x12\n" +
+	"\x04deny\x18\x02 \x03(\tR\x04deny\"I\n" +
 	"\x05Ports\x12\x16\n" +
 	"\x06closed\x18\x01 \x01(\bR\x06closed\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
-	"\x05https\x18\x03 \x01(\tR\x05https\"\xa3\t\n" +
+	"\x05https\x18\x03 \x01(\tR\x05https\"\xd2\t\n" +
 	"\rCreateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12#\n" +
@@ -7092,7 +7502,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\town_token\x18\x16 \x01(\bR\bownToken\x12\x18\n" +
 	"\aproject\x18\x17 \x01(\tR\aproject\x12/\n" +
 	"\avolumes\x18\x18 \x03(\v2\x15.agent.v1.VolumeMountR\avolumes\x12\x16\n" +
-	"\x06engine\x18\x19 \x01(\tR\x06engine\x1a;\n" +
+	"\x06engine\x18\x19 \x01(\tR\x06engine\x12-\n" +
+	"\x06egress\x18\x1a \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a6\n" +
@@ -7127,7 +7538,33 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x03R\n" +
 	"generation\"A\n" +
 	"\x12SetTimeoutResponse\x12+\n" +
-	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"\x80\x01\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"Q\n" +
+	"\x10SetEgressRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
+	"\x06egress\x18\x02 \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\"@\n" +
+	"\x11SetEgressResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"j\n" +
+	"\x10EgressLogRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
+	"\x05after\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05after\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\"\xd9\x02\n" +
+	"\vEgressEntry\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\tR\bprotocol\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04port\x18\x05 \x01(\rR\x04port\x12\x18\n" +
+	"\averdict\x18\x06 \x01(\tR\averdict\x12\x12\n" +
+	"\x04rule\x18\a \x01(\tR\x04rule\x12\x16\n" +
+	"\x06reason\x18\b \x01(\tR\x06reason\x12\x16\n" +
+	"\x06closed\x18\t \x01(\bR\x06closed\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\n" +
+	" \x01(\x03R\tsentBytes\x12%\n" +
+	"\x0ereceived_bytes\x18\v \x01(\x03R\rreceivedBytes\x12\x18\n" +
+	"\askipped\x18\f \x01(\x03R\askipped\"D\n" +
+	"\x11EgressLogResponse\x12/\n" +
+	"\aentries\x18\x01 \x03(\v2\x15.agent.v1.EgressEntryR\aentries\"\x80\x01\n" +
 	"\x0eMetricsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x05start\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
@@ -7263,13 +7700,15 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xde\x12\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xea\x13\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
 	"\x04Kill\x12\x15.agent.v1.KillRequest\x1a\x16.agent.v1.KillResponse\x12G\n" +
 	"\n" +
-	"SetTimeout\x12\x1b.agent.v1.SetTimeoutRequest\x1a\x1c.agent.v1.SetTimeoutResponse\x12>\n" +
+	"SetTimeout\x12\x1b.agent.v1.SetTimeoutRequest\x1a\x1c.agent.v1.SetTimeoutResponse\x12D\n" +
+	"\tSetEgress\x12\x1a.agent.v1.SetEgressRequest\x1a\x1b.agent.v1.SetEgressResponse\x12D\n" +
+	"\tEgressLog\x12\x1a.agent.v1.EgressLogRequest\x1a\x1b.agent.v1.EgressLogResponse\x12>\n" +
 	"\aMetrics\x12\x18.agent.v1.MetricsRequest\x1a\x19.agent.v1.MetricsResponse\x125\n" +
 	"\x04Logs\x12\x15.agent.v1.LogsRequest\x1a\x16.agent.v1.LogsResponse\x128\n" +
 	"\x05Build\x12\x16.agent.v1.BuildRequest\x1a\x17.agent.v1.BuildResponse\x12A\n" +
@@ -7315,7 +7754,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),              // 0: agent.v1.CheckpointKind
 	(State)(0),                       // 1: agent.v1.State
@@ -7389,49 +7828,55 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*DescribeImageResponse)(nil),    // 69: agent.v1.DescribeImageResponse
 	(*Resources)(nil),                // 70: agent.v1.Resources
 	(*Sandbox)(nil),                  // 71: agent.v1.Sandbox
-	(*Ports)(nil),                    // 72: agent.v1.Ports
-	(*CreateRequest)(nil),            // 73: agent.v1.CreateRequest
-	(*CreateResponse)(nil),           // 74: agent.v1.CreateResponse
-	(*GetRequest)(nil),               // 75: agent.v1.GetRequest
-	(*GetResponse)(nil),              // 76: agent.v1.GetResponse
-	(*KillRequest)(nil),              // 77: agent.v1.KillRequest
-	(*KillResponse)(nil),             // 78: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),        // 79: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),       // 80: agent.v1.SetTimeoutResponse
-	(*MetricsRequest)(nil),           // 81: agent.v1.MetricsRequest
-	(*MetricSample)(nil),             // 82: agent.v1.MetricSample
-	(*MetricsResponse)(nil),          // 83: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),              // 84: agent.v1.LogsRequest
-	(*LogEntry)(nil),                 // 85: agent.v1.LogEntry
-	(*LogsResponse)(nil),             // 86: agent.v1.LogsResponse
-	(*BuildRequest)(nil),             // 87: agent.v1.BuildRequest
-	(*BuildStep)(nil),                // 88: agent.v1.BuildStep
-	(*BuildResponse)(nil),            // 89: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),          // 90: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),         // 91: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),    // 92: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),   // 93: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                     // 94: agent.v1.Load
-	nil,                              // 95: agent.v1.Storage.ParametersEntry
-	nil,                              // 96: agent.v1.FetchRequest.KeysEntry
-	nil,                              // 97: agent.v1.StoreRequest.KeysEntry
-	nil,                              // 98: agent.v1.ReceiveRequest.KeysEntry
-	nil,                              // 99: agent.v1.GuestSettings.EnvEntry
-	nil,                              // 100: agent.v1.ImageConfig.LabelsEntry
-	nil,                              // 101: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                              // 102: agent.v1.Sandbox.MetadataEntry
-	nil,                              // 103: agent.v1.CreateRequest.MetadataEntry
-	nil,                              // 104: agent.v1.CreateRequest.EnvEntry
-	nil,                              // 105: agent.v1.CreateRequest.KeysEntry
-	nil,                              // 106: agent.v1.LogEntry.FieldsEntry
-	nil,                              // 107: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),    // 108: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 109: google.protobuf.Duration
+	(*EgressRules)(nil),              // 72: agent.v1.EgressRules
+	(*Ports)(nil),                    // 73: agent.v1.Ports
+	(*CreateRequest)(nil),            // 74: agent.v1.CreateRequest
+	(*CreateResponse)(nil),           // 75: agent.v1.CreateResponse
+	(*GetRequest)(nil),               // 76: agent.v1.GetRequest
+	(*GetResponse)(nil),              // 77: agent.v1.GetResponse
+	(*KillRequest)(nil),              // 78: agent.v1.KillRequest
+	(*KillResponse)(nil),             // 79: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),        // 80: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),       // 81: agent.v1.SetTimeoutResponse
+	(*SetEgressRequest)(nil),         // 82: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),        // 83: agent.v1.SetEgressResponse
+	(*EgressLogRequest)(nil),         // 84: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),              // 85: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),        // 86: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),           // 87: agent.v1.MetricsRequest
+	(*MetricSample)(nil),             // 88: agent.v1.MetricSample
+	(*MetricsResponse)(nil),          // 89: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),              // 90: agent.v1.LogsRequest
+	(*LogEntry)(nil),                 // 91: agent.v1.LogEntry
+	(*LogsResponse)(nil),             // 92: agent.v1.LogsResponse
+	(*BuildRequest)(nil),             // 93: agent.v1.BuildRequest
+	(*BuildStep)(nil),                // 94: agent.v1.BuildStep
+	(*BuildResponse)(nil),            // 95: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),          // 96: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),         // 97: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),    // 98: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),   // 99: agent.v1.RemoveTemplateResponse
+	(*Load)(nil),                     // 100: agent.v1.Load
+	nil,                              // 101: agent.v1.Storage.ParametersEntry
+	nil,                              // 102: agent.v1.FetchRequest.KeysEntry
+	nil,                              // 103: agent.v1.StoreRequest.KeysEntry
+	nil,                              // 104: agent.v1.ReceiveRequest.KeysEntry
+	nil,                              // 105: agent.v1.GuestSettings.EnvEntry
+	nil,                              // 106: agent.v1.ImageConfig.LabelsEntry
+	nil,                              // 107: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                              // 108: agent.v1.Sandbox.MetadataEntry
+	nil,                              // 109: agent.v1.CreateRequest.MetadataEntry
+	nil,                              // 110: agent.v1.CreateRequest.EnvEntry
+	nil,                              // 111: agent.v1.CreateRequest.KeysEntry
+	nil,                              // 112: agent.v1.LogEntry.FieldsEntry
+	nil,                              // 113: agent.v1.BuildRequest.RunEnvEntry
+	(*timestamppb.Timestamp)(nil),    // 114: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 115: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	108, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	109, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	114, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	115, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -7440,185 +7885,196 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	95,  // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	101, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	108, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	114, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	109, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	115, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	96,  // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	102, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	97,  // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	103, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	109, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	109, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	109, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	115, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	115, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	115, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	94,  // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	100, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	98,  // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	104, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	100, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	100, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	94,  // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	100, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	100, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	108, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	114, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	99,  // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	105, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	109, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	100, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	115, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	100, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	100, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	100, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	106, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	101, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	107, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	102, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	108, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	108, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	108, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	108, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	114, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	114, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	114, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	108, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	114, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	109, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	109, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	72,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	115, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	115, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	70,  // 77: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	103, // 78: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	104, // 79: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	109, // 80: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	50,  // 81: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	0,   // 82: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	31,  // 83: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	72,  // 84: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	105, // 85: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	30,  // 86: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	71,  // 87: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	94,  // 88: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	71,  // 89: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	109, // 90: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	71,  // 91: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 92: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	108, // 93: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	108, // 94: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	82,  // 95: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	108, // 96: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	108, // 97: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	106, // 98: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	85,  // 99: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 100: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	88,  // 101: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	70,  // 102: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	67,  // 103: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	107, // 104: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	50,  // 105: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	109, // 106: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 107: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	85,  // 108: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 109: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	49,  // 110: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	70,  // 111: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	67,  // 112: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	70,  // 113: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 114: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	73,  // 115: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	75,  // 116: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	77,  // 117: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	79,  // 118: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	81,  // 119: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	84,  // 120: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	87,  // 121: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	90,  // 122: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 123: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 124: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 125: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	92,  // 126: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 127: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 128: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 129: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 130: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 131: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 132: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 133: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 134: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 135: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 136: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 137: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 138: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 139: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 140: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 141: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 142: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 143: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 144: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 145: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 146: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 147: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 148: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 149: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	74,  // 150: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	76,  // 151: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	78,  // 152: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	80,  // 153: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 154: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	86,  // 155: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	89,  // 156: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	91,  // 157: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 158: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 159: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 160: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	93,  // 161: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 162: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 163: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 164: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 165: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 166: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 167: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 168: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 169: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 170: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 171: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 172: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 173: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 174: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 175: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 176: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 177: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 178: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 179: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 180: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 181: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 182: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 183: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 184: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	150, // [150:185] is the sub-list for method output_type
-	115, // [115:150] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	109, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	110, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	115, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	111, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	100, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	115, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	72,  // 94: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	71,  // 95: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	114, // 96: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	114, // 97: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	85,  // 98: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	114, // 99: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	114, // 100: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	114, // 101: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	88,  // 102: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	114, // 103: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	114, // 104: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	112, // 105: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	91,  // 106: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 107: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	94,  // 108: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	70,  // 109: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	67,  // 110: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	113, // 111: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	50,  // 112: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	115, // 113: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	2,   // 114: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	91,  // 115: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 116: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	49,  // 117: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	70,  // 118: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	67,  // 119: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	70,  // 120: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 121: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 122: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 123: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 124: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 125: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 126: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	84,  // 127: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	87,  // 128: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	90,  // 129: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	93,  // 130: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	96,  // 131: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 132: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 133: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 134: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	98,  // 135: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 136: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 137: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 138: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 139: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 140: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 141: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 142: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 143: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 144: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 145: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 146: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 147: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 148: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 149: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 150: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 151: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 152: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 153: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 154: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 155: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 156: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 157: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 158: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 159: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 160: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 161: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 162: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 163: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	86,  // 164: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	89,  // 165: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	92,  // 166: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	95,  // 167: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	97,  // 168: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 169: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 170: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 171: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	99,  // 172: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 173: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 174: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 175: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 176: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 177: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 178: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 179: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 180: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 181: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 182: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 183: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 184: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 185: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 186: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 187: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 188: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 189: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 190: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 191: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 192: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 193: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 194: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 195: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	159, // [159:196] is the sub-list for method output_type
+	122, // [122:159] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -7633,7 +8089,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   105,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -688,9 +688,9 @@ type Change struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence int64                  `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Time     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	// created, started, timeout_set, killed, timed_out, failed, lost, adopted, paused, resumed, snapshotted, rolled_back, departed,
-	// returned, received, arrived, out_of_memory or forgotten. forgotten means that this node no longer has a copy, and the sandbox's
-	// state is unchanged.
+	// created, started, timeout_set, egress_set, killed, timed_out, failed, lost, adopted, paused, resumed, snapshotted, rolled_back,
+	// departed, returned, received, arrived, out_of_memory or forgotten. forgotten means that this node no longer has a copy, and the
+	// sandbox's state is unchanged.
 	Type    string      `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Sandbox *v1.Sandbox `protobuf:"bytes,4,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
 	// Human-readable detail in addition to the sandbox's state and reason.

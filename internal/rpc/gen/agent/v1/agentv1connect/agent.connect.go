@@ -42,6 +42,10 @@ const (
 	AgentServiceKillProcedure = "/agent.v1.AgentService/Kill"
 	// AgentServiceSetTimeoutProcedure is the fully-qualified name of the AgentService's SetTimeout RPC.
 	AgentServiceSetTimeoutProcedure = "/agent.v1.AgentService/SetTimeout"
+	// AgentServiceSetEgressProcedure is the fully-qualified name of the AgentService's SetEgress RPC.
+	AgentServiceSetEgressProcedure = "/agent.v1.AgentService/SetEgress"
+	// AgentServiceEgressLogProcedure is the fully-qualified name of the AgentService's EgressLog RPC.
+	AgentServiceEgressLogProcedure = "/agent.v1.AgentService/EgressLog"
 	// AgentServiceMetricsProcedure is the fully-qualified name of the AgentService's Metrics RPC.
 	AgentServiceMetricsProcedure = "/agent.v1.AgentService/Metrics"
 	// AgentServiceLogsProcedure is the fully-qualified name of the AgentService's Logs RPC.
@@ -126,6 +130,11 @@ type AgentServiceClient interface {
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
+	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
+	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
+	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
+	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Build starts building a template's image, or joins a build of the same template that is in progress.
@@ -228,6 +237,18 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AgentServiceSetTimeoutProcedure,
 			connect.WithSchema(agentServiceMethods.ByName("SetTimeout")),
+			connect.WithClientOptions(opts...),
+		),
+		setEgress: connect.NewClient[v1.SetEgressRequest, v1.SetEgressResponse](
+			httpClient,
+			baseURL+AgentServiceSetEgressProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("SetEgress")),
+			connect.WithClientOptions(opts...),
+		),
+		egressLog: connect.NewClient[v1.EgressLogRequest, v1.EgressLogResponse](
+			httpClient,
+			baseURL+AgentServiceEgressLogProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("EgressLog")),
 			connect.WithClientOptions(opts...),
 		),
 		metrics: connect.NewClient[v1.MetricsRequest, v1.MetricsResponse](
@@ -425,6 +446,8 @@ type agentServiceClient struct {
 	get              *connect.Client[v1.GetRequest, v1.GetResponse]
 	kill             *connect.Client[v1.KillRequest, v1.KillResponse]
 	setTimeout       *connect.Client[v1.SetTimeoutRequest, v1.SetTimeoutResponse]
+	setEgress        *connect.Client[v1.SetEgressRequest, v1.SetEgressResponse]
+	egressLog        *connect.Client[v1.EgressLogRequest, v1.EgressLogResponse]
 	metrics          *connect.Client[v1.MetricsRequest, v1.MetricsResponse]
 	logs             *connect.Client[v1.LogsRequest, v1.LogsResponse]
 	build            *connect.Client[v1.BuildRequest, v1.BuildResponse]
@@ -488,6 +511,24 @@ func (c *agentServiceClient) Kill(ctx context.Context, req *v1.KillRequest) (*v1
 // SetTimeout calls agent.v1.AgentService.SetTimeout.
 func (c *agentServiceClient) SetTimeout(ctx context.Context, req *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error) {
 	response, err := c.setTimeout.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetEgress calls agent.v1.AgentService.SetEgress.
+func (c *agentServiceClient) SetEgress(ctx context.Context, req *v1.SetEgressRequest) (*v1.SetEgressResponse, error) {
+	response, err := c.setEgress.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EgressLog calls agent.v1.AgentService.EgressLog.
+func (c *agentServiceClient) EgressLog(ctx context.Context, req *v1.EgressLogRequest) (*v1.EgressLogResponse, error) {
+	response, err := c.egressLog.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -781,6 +822,11 @@ type AgentServiceHandler interface {
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
+	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
+	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
+	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
+	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Build starts building a template's image, or joins a build of the same template that is in progress.
@@ -879,6 +925,18 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceSetTimeoutProcedure,
 		svc.SetTimeout,
 		connect.WithSchema(agentServiceMethods.ByName("SetTimeout")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceSetEgressHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceSetEgressProcedure,
+		svc.SetEgress,
+		connect.WithSchema(agentServiceMethods.ByName("SetEgress")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceEgressLogHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceEgressLogProcedure,
+		svc.EgressLog,
+		connect.WithSchema(agentServiceMethods.ByName("EgressLog")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceMetricsHandler := connect.NewUnaryHandlerSimple(
@@ -1077,6 +1135,10 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceKillHandler.ServeHTTP(w, r)
 		case AgentServiceSetTimeoutProcedure:
 			agentServiceSetTimeoutHandler.ServeHTTP(w, r)
+		case AgentServiceSetEgressProcedure:
+			agentServiceSetEgressHandler.ServeHTTP(w, r)
+		case AgentServiceEgressLogProcedure:
+			agentServiceEgressLogHandler.ServeHTTP(w, r)
 		case AgentServiceMetricsProcedure:
 			agentServiceMetricsHandler.ServeHTTP(w, r)
 		case AgentServiceLogsProcedure:
@@ -1162,6 +1224,14 @@ func (UnimplementedAgentServiceHandler) Kill(context.Context, *v1.KillRequest) (
 
 func (UnimplementedAgentServiceHandler) SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.SetTimeout is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.SetEgress is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.EgressLog is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error) {

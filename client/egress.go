@@ -1,0 +1,57 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// AllTraffic is the range that stands for the whole internet in EgressRules.
+const AllTraffic = "0.0.0.0/0"
+
+// EgressRules are a sandbox's outbound rules. Allow takes precedence over Deny, and a destination that matches neither is allowed.
+type EgressRules struct {
+	// Allow has addresses, ranges and host names, such as example.org or *.example.org. Names apply to TCP ports 80 and 443, and require
+	// AllTraffic in Deny.
+	Allow []string `json:"allow,omitempty"`
+	// Deny has addresses and ranges.
+	Deny []string `json:"deny,omitempty"`
+}
+
+func (r EgressRules) empty() bool { return len(r.Allow)+len(r.Deny) == 0 }
+
+// EgressEntry is a line of a sandbox's egress log: a decision on a connection or a DNS query, or the end of a connection.
+type EgressEntry struct {
+	Time time.Time `json:"time"`
+	// Protocol is dns, http or tls if the decision was by name. Otherwise it is tcp, udp, icmp or the number of the IP protocol.
+	Protocol string `json:"protocol"`
+	Name     string `json:"name,omitempty"`
+	Address  string `json:"address,omitempty"`
+	Port     int    `json:"port,omitempty"`
+	// Verdict is "allowed" or "denied". Rule is the entry that decided, or empty if none matched.
+	Verdict string `json:"verdict"`
+	Rule    string `json:"rule,omitempty"`
+	// Reason explains a denial that no rule caused, or why an allowed connection failed.
+	Reason string `json:"reason,omitempty"`
+	// Closed marks the second entry of a connection that was allowed by name. It has the bytes that the sandbox sent and received.
+	Closed        bool  `json:"closed,omitempty"`
+	SentBytes     int64 `json:"sent_bytes,omitempty"`
+	ReceivedBytes int64 `json:"received_bytes,omitempty"`
+	// Skipped is the number of entries before this one that the log's rate limit dropped.
+	Skipped int64 `json:"skipped,omitempty"`
+}
+
+// SetSandboxEgress replaces a running sandbox's outbound rules, and resets the connections that they deny. Empty rules give the sandbox
+// internet access.
+func (c *Client) SetSandboxEgress(ctx context.Context, id string, rules EgressRules) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPut, "/v1/sandboxes/"+url.PathEscape(id)+"/egress", rules, &out)
+	return out, err
+}
+
+// GetSandboxEgressLog returns up to limit entries of a sandbox's egress log after the given time, oldest first. A limit of 0 means 1000.
+func (c *Client) GetSandboxEgressLog(ctx context.Context, id string, after time.Time, limit int) ([]EgressEntry, error) {
+	q := url.Values{"after": {formatTime(after)}, "limit": {formatInt(int64(limit))}}
+	return get[[]EgressEntry](ctx, c, withQuery("/v1/sandboxes/"+url.PathEscape(id)+"/egress/log", q))
+}

@@ -1,0 +1,18 @@
+package daemon
+
+import (
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/egress"
+	"github.com/cloister-dev/cloister/internal/node/egress/filter"
+	"github.com/cloister-dev/cloister/internal/node/overlay"
+)
+
+// withEgress adds outbound rules by name to a node's networks.
+func (d *daemon) withEgress(n *nodeRole, networks *overlay.Node) *egress.Node {
+	return egress.New(egress.Config{
+		Network: networks, Dir: d.path("node", "egress"), Program: selfExe, Log: d.log,
+		Settings: filter.Settings{Resolvers: resolvers(d.cfg), Blocked: append(d.cfg.DeniedRanges(), d.cfg.Range(), d.cfg.Overlay())},
+		Confine:  func(pid int) error { return n.engine.ConfineHelper("egress", egress.ProcessMemory, pid) },
+		Knows:    func(id types.SandboxID) bool { return n.agent.Knows(id) },
+	})
+}

@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
+
+// SetEgress replaces a running sandbox's outbound rules.
+func (a *Agent) SetEgress(ctx context.Context, req *agentv1.SetEgressRequest) (*agentv1.SetEgressResponse, error) {
+	in, err := a.visible(req.GetId())
+	if err == nil {
+		err = a.setEgress(ctx, in, wire.EgressFromWire(req.GetEgress()))
+	}
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	r := in.record()
+	return &agentv1.SetEgressResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil
+}
+
+// setEgress enforces the rules before it records them, so that no report shows rules that are not in effect. After a crash in between,
+// recovery restores the previous rules, and the caller has received no confirmation.
+func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.EgressRules) error {
+	if err := rules.Check(); err != nil {
+		return err
+	}
+	if err := in.lock(ctx); err != nil {
+		return err
+	}
+	defer a.release(in)
+	r := in.record()
+	if r.State != types.StateRunning || !in.alive() {
+		return in.stateError(&r)
+	}
+	ctx, before := context.WithoutCancel(ctx), policyOf(&r)
+	r.AllowInternet, r.Egress = rules == nil, rules
+	r.Generation++
+	err := a.guests.network.SetPolicy(ctx, in.id, policyOf(&r))
+	if err == nil {
+		r.Append(journal.Line{Time: now(), Level: "info", Message: "outbound rules changed"})
+		err = a.put(ctx, in, r, journal.Change{Type: "egress_set", Time: now(), Sandbox: r.Sandbox})
+	}
+	if err != nil {
+		return errors.Join(err, a.guests.network.SetPolicy(ctx, in.id, before))
+	}
+	return nil
+}
+
+// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first.
+func (a *Agent) EgressLog(_ context.Context, req *agentv1.EgressLogRequest) (*agentv1.EgressLogResponse, error) {
+	in, err := a.visible(req.GetId())
+	var entries []types.EgressEntry
+	if err == nil && a.egressLog != nil {
+		entries, err = a.egressLog.Read(in.id, wire.TimeFromWire(req.GetAfter()), min(int(req.GetLimit()), types.MaxEgressEntries))
+	}
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	return &agentv1.EgressLogResponse{Entries: wire.EgressLogToWire(entries)}, nil
+}
+
+// Knows reports whether the node has a record of the sandbox, including one that stopped recently.
+func (a *Agent) Knows(id types.SandboxID) bool {
+	_, ok := a.get(id)
+	return ok
+}

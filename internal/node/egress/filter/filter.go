@@ -1,0 +1,219 @@
+// Package filter enforces the outbound rules that the kernel cannot: those by name. It serves the DNS queries, HTTP requests and TLS
+// connections that the firewall redirects to it, and writes the egress logs.
+//
+// The source address identifies a sandbox, because the firewall drops forged ones. Unknown addresses get nothing. The filter connects to the
+// name that a guest sends, never to the address that the guest dialed, and it decrypts nothing.
+//
+// A Filter is safe for concurrent use. Filter.mu guards the table of sandboxes, and sandbox.mu the rules and connections of one. They are
+// never held together or across network I/O.
+package filter
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/egress/egresslog"
+	"github.com/cloister-dev/cloister/internal/node/egress/policy"
+)
+
+// Settings are the node's settings that the filter needs.
+type Settings struct {
+	// Resolvers are the upstream DNS servers.
+	Resolvers []netip.Addr `json:"resolvers"`
+	// Blocked are ranges that no name may lead to, in addition to the host's own addresses and types.BlockedPrefixes.
+	Blocked []netip.Prefix `json:"blocked"`
+}
+
+// Guest is a sandbox whose traffic may be redirected to the filter. Rules is nil once its rules have been removed.
+type Guest struct {
+	ID      types.SandboxID    `json:"id"`
+	Address netip.Addr         `json:"address"`
+	Rules   *types.EgressRules `json:"rules"`
+}
+
+// Sockets are the filter's inputs. Packets may be nil, and then the firewall's decisions are not logged.
+type Sockets struct {
+	DNSPackets            net.PacketConn
+	DNSStreams, HTTP, TLS net.Listener
+	Packets               PacketLog
+}
+
+// Filter decides on the traffic of a node's sandboxes.
+type Filter struct {
+	logs *egresslog.Dir
+	log  *slog.Logger
+	host *hostAddresses
+
+	mu       sync.RWMutex
+	settings Settings
+	guests   map[netip.Addr]*sandbox
+}
+
+// New returns a filter that knows no sandboxes.
+func New(logs *egresslog.Dir, log *slog.Logger) (*Filter, error) {
+	host, err := openHostAddresses()
+	if err != nil {
+		return nil, err
+	}
+	return &Filter{logs: logs, log: log, host: host, guests: make(map[netip.Addr]*sandbox)}, nil
+}
+
+// Reset replaces the settings and all sandboxes. Connections that are still allowed stay open.
+func (f *Filter) Reset(s Settings, guests []Guest) {
+	listed := make(map[netip.Addr]bool, len(guests))
+	for _, g := range guests {
+		listed[g.Address] = true
+	}
+	f.mu.Lock()
+	f.settings = s
+	f.mu.Unlock()
+	for _, sb := range f.all() {
+		if !listed[sb.address] {
+			f.Remove(sb.address)
+		}
+	}
+	for _, g := range guests {
+		f.Put(g)
+	}
+}
+
+// Put adds a sandbox or changes its rules. When it returns, the connections that the rules deny have been reset.
+func (f *Filter) Put(g Guest) {
+	rules := policy.New(g.Rules)
+	f.mu.Lock()
+	before := f.guests[g.Address]
+	sb := before
+	if sb == nil || sb.id != g.ID {
+		sb = newSandbox(g, rules, f.logs.Writer(g.ID))
+		f.guests[g.Address] = sb
+	}
+	f.mu.Unlock()
+	if before == sb {
+		sb.setRules(rules)
+	} else if before != nil {
+		before.close()
+	}
+}
+
+// Remove deletes the sandbox with the address, and resets its connections.
+func (f *Filter) Remove(address netip.Addr) {
+	f.mu.Lock()
+	sb := f.guests[address]
+	delete(f.guests, address)
+	f.mu.Unlock()
+	if sb != nil {
+		sb.close()
+	}
+}
+
+// Log adds an entry to the log of the sandbox with the address.
+func (f *Filter) Log(address netip.Addr, e types.EgressEntry) {
+	if sb := f.sandboxAt(address); sb != nil {
+		sb.log.Append(e)
+	}
+}
+
+// Connections returns the number of open HTTP and TLS connections.
+func (f *Filter) Connections() (n int) {
+	for _, sb := range f.all() {
+		n += sb.connections()
+	}
+	return n
+}
+
+func (f *Filter) all() []*sandbox {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	out := make([]*sandbox, 0, len(f.guests))
+	for _, sb := range f.guests {
+		out = append(out, sb)
+	}
+	return out
+}
+
+// sandboxAt returns the sandbox with the address, or nil.
+func (f *Filter) sandboxAt(a netip.Addr) *sandbox {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.guests[a]
+}
+
+func (f *Filter) currentSettings() Settings {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.settings
+}
+
+// Serve serves the sockets until ctx is done or one of them fails. It then closes the sockets and resets all connections.
+func (f *Filter) Serve(ctx context.Context, s Sockets) error {
+	g, ctx := errgroup.WithContext(ctx)
+	resolver := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { f.serveDNS(ctx, w, q) })
+	g.Go((&dns.Server{PacketConn: s.DNSPackets, Handler: resolver}).ActivateAndServe)
+	g.Go((&dns.Server{Listener: s.DNSStreams, Handler: resolver}).ActivateAndServe)
+	g.Go(func() error { return f.serveHTTP(ctx, s.HTTP) })
+	g.Go(func() error { return f.serveTLS(ctx, s.TLS) })
+	if s.Packets != nil {
+		g.Go(func() error { return f.logPackets(s.Packets) })
+		context.AfterFunc(ctx, func() { _ = s.Packets.Close() })
+	}
+	g.Go(func() error {
+		<-ctx.Done()
+		_, _, _, _ = s.DNSPackets.Close(), s.DNSStreams.Close(), s.HTTP.Close(), s.TLS.Close() // nothing is buffered
+		f.Reset(Settings{}, nil)
+		return nil
+	})
+	defer f.host.close()
+	if err := g.Wait(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+// accept returns the next connection of a known sandbox that is within its limit. It resets all others.
+func (f *Filter) accept(ctx context.Context, l net.Listener, protocol string, port uint16) (*session, error) {
+	for {
+		c, err := l.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil, err
+		}
+		if err != nil { // out of file descriptors or memory
+			f.log.WarnContext(ctx, "connection not accepted", slog.Any("err", err))
+			retry.Wait(ctx, 100*time.Millisecond)
+			continue
+		}
+		conn, ok := c.(*net.TCPConn)
+		if !ok {
+			return nil, errors.Join(errors.New("the listener is not TCP"), c.Close())
+		}
+		if sb := f.sandboxAt(addrPortOf(conn.RemoteAddr()).Addr()); sb != nil {
+			if s := sb.open(conn, protocol, port); s != nil {
+				return s, nil
+			}
+		}
+		reset(conn)
+	}
+}
+
+func addrPortOf(a net.Addr) netip.AddrPort {
+	var at netip.AddrPort
+	switch a := a.(type) {
+	case *net.TCPAddr:
+		at = a.AddrPort()
+	case *net.UDPAddr:
+		at = a.AddrPort()
+	}
+	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+}
+
+// reset closes a connection with RST, which the peer cannot mistake for the end of the data.
+func reset(c *net.TCPConn) { _, _ = c.SetLinger(0), c.Close() } // it may be closed already

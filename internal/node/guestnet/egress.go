@@ -1,0 +1,193 @@
+package guestnet
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+// The ports of the egress filter. They are above Linux's default range of ephemeral ports.
+const (
+	FilterDNSPort  = 61053
+	FilterHTTPPort = 61080
+	FilterTLSPort  = 61443
+)
+
+const (
+	// maxSpans limits the permitted spans of a node, so that the whole table fits into one transaction. A span takes 40 bytes of socketBytes.
+	maxSpans = 500_000
+	// shortSpans is the length up to which a link's list does not count.
+	shortSpans = 64
+)
+
+// Filter is where the firewall sends the traffic that outbound rules decide by name, and the log of its own decisions.
+type Filter struct {
+	DNS, HTTP, TLS netip.AddrPort
+	// LogGroup is the NFLOG group. The prefix of each message is types.EgressAllowed or types.EgressDenied.
+	LogGroup uint16
+}
+
+// filter returns the node's Filter. Its address is in the first pair of the range, which no link has.
+func (p plan) filter() Filter {
+	const groups = 1 << 15 // other software uses low numbers
+	a := p.guest(0)
+	return Filter{
+		DNS: netip.AddrPortFrom(a, FilterDNSPort), HTTP: netip.AddrPortFrom(a, FilterHTTPPort), TLS: netip.AddrPortFrom(a, FilterTLSPort),
+		LogGroup: groups + uint16(crc32.ChecksumIEEE([]byte(p.name))%groups),
+	}
+}
+
+// Filter returns where the egress filter must listen. Call RouteFilter before binding to these addresses.
+func (m *Manager) Filter() Filter { return m.plan.filter() }
+
+// RouteFilter makes the egress filter's address local to the host, until Purge.
+func (m *Manager) RouteFilter() error {
+	if err := m.wire.nl.RouteReplace(m.wire.filterRoute()); err != nil {
+		return fmt.Errorf("add a local route for %s: %w", m.plan.guest(0), err)
+	}
+	return nil
+}
+
+func (w *wire) filterRoute() *netlink.Route {
+	const loopback = 1 // its index in every namespace
+	return &netlink.Route{
+		LinkIndex: loopback, Dst: ipNet(w.plan.guest(0), 32), Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, Protocol: routeProtocol,
+	}
+}
+
+// permit is the firewall state of one link.
+type permit struct {
+	guest netip.Addr
+	Policy
+	// permitted are the addresses that Rules permit. named means that Rules have names.
+	permitted []span
+	named     bool
+}
+
+func newPermit(guest netip.Addr, p Policy) permit {
+	if p.Rules == nil {
+		return permit{guest: guest, Policy: p}
+	}
+	p.AllowInternet = false
+	allow, deny := ranges(p.Rules.Allow), ranges(p.Rules.Deny)
+	denied := without(spans(deny), spans(allow))
+	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, denied), named: len(allow) < len(p.Rules.Allow)}
+}
+
+// ranges returns the entries of a list that are addresses or ranges.
+func ranges(entries []string) []netip.Prefix {
+	var out []netip.Prefix
+	for _, entry := range entries {
+		if p, ok := types.ParseEgressRange(entry); ok {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// checkSpans limits the long lists of all links together. Short ones are exempt, so that no sandbox can use up the room for ordinary rules.
+// The caller holds mu.
+func (f *firewall) checkSpans(link string, p *permit) error {
+	total := len(p.permitted)
+	if total <= max(shortSpans, len(f.permits[link].permitted)) {
+		return nil
+	}
+	for other, q := range f.permits {
+		if other != link && len(q.permitted) > shortSpans {
+			total += len(q.permitted)
+		}
+	}
+	if total > maxSpans {
+		return errdefs.Exhaustedf("the outbound rules of this node's sandboxes would have %d address ranges: the limit is %d", total, maxSpans)
+	}
+	return nil
+}
+
+// checkEgress rejects outbound rules if the kernel has not accepted the chains for them. The link is closed in that case. The caller holds mu.
+func (f *firewall) checkEgress(p *permit) error {
+	if p.Rules.NeedFilter() && !f.rules.egress {
+		return errdefs.Unavailablef("this host's kernel does not support outbound rules; run `modprobe -a nft_reject_inet nft_log nft_limit nft_nat`: %v",
+			f.egressErr)
+	}
+	return nil
+}
+
+// syncLink adds the changes to a link's outbound access to a transaction. The zero permit has no elements. The caller holds mu.
+func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) error {
+	toggle := func(set string, was, is bool) error {
+		switch {
+		case is && !was:
+			return c.SetAddElements(f.set(set), nameElements(link))
+		case was && !is:
+			return c.SetDeleteElements(f.set(set), nameElements(link))
+		}
+		return nil
+	}
+	err := toggle(setInternet, before.AllowInternet, now.AllowInternet)
+	if !f.rules.egress {
+		return err
+	}
+	return errors.Join(err, toggle(setRuled, before.Rules != nil, now.Rules != nil), toggle(setNamed, before.named, now.named),
+		f.syncPermitted(c, link, before.permitted, now.permitted))
+}
+
+// syncPermitted creates, changes or deletes a link's own set and chain. It leaves unchanged spans alone, so that their connections are not
+// disturbed. The caller holds mu.
+func (f *firewall) syncPermitted(c *nftables.Conn, link string, before, now []span) error {
+	t := f.rules.tableRef()
+	set, own := f.set(link), &nftables.Chain{Table: t, Name: link}
+	var errs []error
+	switch {
+	case len(before) > 0 && len(now) == 0:
+		err := c.SetDeleteElements(f.set(setPermits), nameElements(link))
+		c.FlushChain(own)
+		c.DelChain(own)
+		c.DelSet(set)
+		return err
+	case len(before) == 0 && len(now) > 0:
+		errs = append(errs, c.AddSet(&nftables.Set{Table: t, Name: link, KeyType: nftables.TypeIPAddr, Interval: true}, nil))
+		c.AddChain(own)
+		for _, exprs := range permitRules(link) {
+			c.AddRule(&nftables.Rule{Table: t, Chain: own, Exprs: exprs})
+		}
+		errs = append(errs, c.SetAddElements(f.set(setPermits), []nftables.SetElement{
+			{Key: nameKey(link), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: link}},
+		}))
+	}
+	for part := range slices.Chunk(spanElements(except(before, now)), elementsPerMessage) {
+		errs = append(errs, c.SetDeleteElements(set, part))
+	}
+	for part := range slices.Chunk(spanElements(except(now, before)), elementsPerMessage) {
+		errs = append(errs, c.SetAddElements(set, part))
+	}
+	return errors.Join(errs...)
+}
+
+// except returns the spans of list that other does not have. Both are ordered.
+func except(list, other []span) []span {
+	return slices.DeleteFunc(slices.Clone(list), func(s span) bool {
+		found, ok := spanAt(other, s.from)
+		return ok && found == s
+	})
+}
+
+// addRuledLinks adds the links with outbound rules to a new table. The caller holds mu.
+func (f *firewall) addRuledLinks(c *nftables.Conn) error {
+	var errs []error
+	for link, p := range f.permits {
+		if p.Rules != nil {
+			errs = append(errs, f.syncLink(c, link, &permit{}, &p))
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,74 @@
+package sandboxes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+// SetEgress replaces a running sandbox's outbound rules, and returns once its node enforces them. nil gives the sandbox internet access.
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {
+	if err := rules.Check(); err != nil {
+		return types.Sandbox{}, err
+	}
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	if h.Sandbox.State == types.StatePaused {
+		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused: resume it before you change its outbound rules", id)
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
+	defer cancel()
+	var resp *agentv1.SetEgressResponse
+	err = c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(id), Egress: wire.EgressToWire(rules)})
+		return err
+	})
+	if err != nil {
+		return types.Sandbox{}, c.egressError("set the outbound rules", &h.Sandbox, err)
+	}
+	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
+}
+
+// EgressLog returns up to limit entries of a sandbox's egress log after the given time, oldest first. The log of an ended sandbox is
+// available while its node retains it. Errors: ErrNotFound, ErrUnsupported if its node runs an earlier version.
+func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.Time, limit int) ([]types.EgressEntry, error) {
+	if limit < 1 || limit > types.MaxEgressEntries {
+		return nil, errdefs.Invalidf("limit %d: must be 1 to %d", limit, types.MaxEgressEntries)
+	}
+	box, err := c.cluster.Locate(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	agent, err := c.cluster.Agent(box.NodeID)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
+	defer cancel()
+	resp, err := agent.EgressLog(ctx, &agentv1.EgressLogRequest{Id: string(id), After: wire.TimeToWire(after), Limit: int32(limit)})
+	if err != nil {
+		return nil, c.egressError("get the egress log", &box, wire.FromNode(box.NodeID, err))
+	}
+	return wire.EgressLogFromWire(resp.GetEntries()), nil
+}
+
+// egressError converts a node's error for the caller.
+func (c *Manager) egressError(op string, box *types.Sandbox, err error) error {
+	switch {
+	case errors.Is(err, errdefs.ErrNotFound):
+		return cluster.NotFound(box.ID)
+	case errors.Is(err, errdefs.ErrUnsupported):
+		err = errdefs.Unsupportedf("node %s runs an earlier version without outbound rules: upgrade it", c.cluster.Nodes.NameOf(box.NodeID))
+	}
+	return fmt.Errorf("%s of sandbox %s: %w", op, box.ID, err)
+}
