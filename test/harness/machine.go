@@ -293,6 +293,16 @@ func (m *Machine) Listen(ctx context.Context, address string) (net.Listener, err
 	return l, err
 }
 
+// ListenPacket opens a UDP socket on the host.
+func (m *Machine) ListenPacket(ctx context.Context, address string) (net.PacketConn, error) {
+	var c net.PacketConn
+	err := m.lab.inside(m.Name, func() (err error) {
+		c, err = (&net.ListenConfig{}).ListenPacket(ctx, "udp", address)
+		return err
+	})
+	return c, err
+}
+
 // HTTP returns a client that connects from the host, to numeric addresses only. The caller must close its idle connections.
 func (m *Machine) HTTP() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: m.Dial}}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,8 +25,8 @@ func (sc sandboxCommands) sandboxCommand() *cobra.Command {
 			"  cloister sandbox exec inx8o7vmx4f993ay4qv0 -- python3 -V\n" +
 			"  cloister sandbox kill inx8o7vmx4f993ay4qv0",
 	}, sc.sandboxList(), sc.sandboxShow(), sc.sandboxCreate(), sc.guestCommands().Exec(), sc.guestCommands().Shell(), sc.guestCommands().Copy(),
-		sc.sandboxLogs(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(), sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(),
-		sc.sandboxRollback(), sc.sandboxKill())
+		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
+		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxKill())
 }
 
 func (sc sandboxCommands) sandboxList() *cobra.Command {
@@ -147,7 +146,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	default:
 		command.Row(w, "ended", s.EndedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.EndedAt)+")")
 	}
-	command.Row(w, "internet", strconv.FormatBool(s.AllowInternet))
+	egressRows(w, &s)
 	if s.Engine != "" {
 		command.Row(w, "engine", s.Engine)
 	}
@@ -170,7 +169,7 @@ type createFlags struct {
 	timeout       time.Duration
 	cpu           float64
 	memory, disk  string
-	noInternet    bool
+	egress        egressFlags
 	autoPause     bool
 	autoPauseKind string
 	autoResume    bool
@@ -190,7 +189,7 @@ func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	command.CPUVar(fl, &f.cpu, "number of CPUs (default: from the template)")
 	fl.StringVar(&f.memory, "memory", "", "memory size, such as 1GiB (default: from the template)")
 	fl.StringVar(&f.disk, "disk", "", "disk size, such as 20GiB (default: from the template)")
-	fl.BoolVar(&f.noInternet, "no-internet", false, "block outbound connections")
+	f.egress.add(c)
 	fl.BoolVar(&f.autoPause, "auto-pause", false, "pause the sandbox on timeout instead of killing it")
 	fl.BoolVar(&f.autoResume, "auto-resume", false, "resume the paused sandbox when a request arrives")
 	fl.BoolVar(&f.idle, "idle", false, "count the timeout from the last activity: requests, commands, terminals and CPU use")
@@ -237,10 +236,8 @@ func (f *createFlags) request() (client.CreateSandboxRequest, error) {
 		req.AutoPause, req.AutoPauseKind = true, f.autoPauseKind
 	}
 	req.AutoResume, req.IdleTimeout = f.autoResume, f.idle
-	if f.noInternet {
-		req.AllowInternet = new(bool)
-	}
-	return req, nil
+	err = f.egress.apply(&req)
+	return req, err
 }
 
 // join sets the sandbox's network, name and engine through its metadata, as the SDKs do.

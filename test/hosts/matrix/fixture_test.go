@@ -27,6 +27,7 @@ type fixture struct {
 	cluster    *harness.Cluster
 	api        *client.Client // in the project
 	http       *http.Client   // on the server
+	internet   *internet
 	key        string
 	remotePeer *subject
 	names      int
@@ -34,8 +35,9 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: []string{"--node-heartbeat", "300ms", "--idle-cpu", "0"}})
-	f := &fixture{cluster: c, api: c.Client().WithProject(project), http: c.Server.HTTP()}
+	flags := []string{"--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr}
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: flags})
+	f := &fixture{cluster: c, internet: newInternet(t, c), api: c.Client().WithProject(project), http: c.Server.HTTP()}
 	t.Cleanup(f.http.CloseIdleConnections)
 	_, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
 	must(t, err)
@@ -84,7 +86,9 @@ type createRequest struct {
 	Metadata     map[string]string `json:"metadata,omitempty"`
 	VolumeMounts []volumeMount     `json:"volumeMounts,omitempty"`
 	Network      struct {
-		AllowPublicTraffic *bool `json:"allowPublicTraffic,omitempty"`
+		AllowPublicTraffic *bool    `json:"allowPublicTraffic,omitempty"`
+		AllowOut           []string `json:"allowOut,omitempty"`
+		DenyOut            []string `json:"denyOut,omitempty"`
 	} `json:"network"`
 }
 

@@ -48,6 +48,7 @@ type feature struct {
 // sandbox of its own, which must be unharmed after the refusal.
 func TestMatrix(t *testing.T) {
 	f := newFixture(t)
+	t.Run("egress commands", func(t *testing.T) { egressCommands(t, f) })
 	for _, op := range operations() {
 		t.Run(op.name, func(t *testing.T) {
 			t.Run("done", func(t *testing.T) {

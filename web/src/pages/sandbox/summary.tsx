@@ -73,6 +73,8 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
                 : undefined,
             ],
             [text.internetAccess, sandbox.allow_internet ? text.internetYes : text.internetNo],
+            [text.allowedDestinations, sandbox.egress?.allow?.join(', ')],
+            [text.deniedDestinations, sandbox.egress?.deny?.join(', ')],
             [text.address, sandbox.network_address && <Copied text={sandbox.network_address} what={text.address} />],
           ]}
         />

@@ -87,6 +87,8 @@ export const sandboxes = {
   started: 'Started',
   internetYes: 'Allowed',
   internetNo: 'Blocked',
+  allowedDestinations: 'Allowed destinations',
+  deniedDestinations: 'Denied destinations',
   timeoutAction: 'On timeout',
   autoPause: 'Auto-pause',
   autoResume: 'Auto-pause, resume on request',

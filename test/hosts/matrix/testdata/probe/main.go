@@ -32,6 +32,7 @@ func main() {
 		"read":       func(path string) (any, error) { text, err := os.ReadFile(path); return string(text), err },
 		"lock":       lock,
 		"connect":    connect,
+		"fetch":      fetch,
 		"connection": func(string) (any, error) { return connection.Load(), nil },
 		"resolve":    func(host string) (any, error) { return net.LookupHost(host + ".") },
 		"wait":       func(string) (any, error) { waiting.Add(1); <-gate; return "released", nil },
@@ -98,4 +99,19 @@ func connect(address string) (any, error) {
 		connection.Store("closed")
 	}()
 	return "open", nil
+}
+
+// fetch returns the body of a URL, or "failed". A lookup or connection that hangs does not count as failed.
+func fetch(url string) (any, error) {
+	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := client.Get(url)
+	if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
+		return nil, err
+	}
+	if err != nil {
+		return "failed", nil
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	return string(body), err
 }

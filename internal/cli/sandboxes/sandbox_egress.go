@@ -1,0 +1,189 @@
+package sandboxes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+)
+
+// egressFlags are the flags that set outbound rules.
+type egressFlags struct {
+	allow, deny []string
+	noInternet  bool
+}
+
+func (f *egressFlags) add(c *cobra.Command) {
+	c.Flags().BoolVar(&f.noInternet, "no-internet", false, "block outbound connections, except to --allow-out")
+	c.Flags().StringSliceVar(&f.allow, "allow-out", nil, "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
+	c.Flags().StringSliceVar(&f.deny, "deny-out", nil, "deny these `DESTINATIONS`: addresses or ranges")
+}
+
+// rules returns the rules that the flags describe.
+func (f *egressFlags) rules() (client.EgressRules, error) {
+	r := client.EgressRules{Allow: f.allow, Deny: f.deny}
+	if f.noInternet && !slices.Contains(r.Deny, client.AllTraffic) {
+		r.Deny = append(r.Deny, client.AllTraffic)
+	}
+	if len(r.Allow) > 0 && len(r.Deny) == 0 {
+		return r, &command.UsageError{Err: errors.New("--allow-out alone restricts nothing: add --no-internet to block all other destinations")}
+	}
+	return r, nil
+}
+
+// apply adds the flags to a create request.
+func (f *egressFlags) apply(req *client.CreateSandboxRequest) (err error) {
+	if f.noInternet {
+		req.AllowInternet = new(bool)
+	}
+	if len(f.allow)+len(f.deny) > 0 {
+		req.Egress, err = f.rules()
+	}
+	return err
+}
+
+func (sc sandboxCommands) sandboxSetEgress() *cobra.Command {
+	var (
+		flags egressFlags
+		open  bool
+	)
+	c := &cobra.Command{
+		Use:   "set-egress ID",
+		Short: "Replace a running sandbox's outbound rules",
+		Long:  "Replace a running sandbox's outbound rules. Connections that the new rules deny are reset.",
+		Example: "  cloister sandbox set-egress inx8o7vmx4f993ay4qv0 --no-internet --allow-out pypi.org,files.pythonhosted.org\n" +
+			"  cloister sandbox set-egress inx8o7vmx4f993ay4qv0 --clear",
+		Args:              command.Exactly(1, "one sandbox ID"),
+		ValidArgsFunction: sc.Complete(1, runningOrPausedNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			rules, err := flags.rules()
+			if err != nil {
+				return err
+			}
+			if open == (len(rules.Deny) > 0) {
+				return &command.UsageError{Err: errors.New("specify either rules, with --no-internet or --deny-out, or --clear")}
+			}
+			cn, err := sc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			s, err := cn.API.SetSandboxEgress(c.Context(), args[0], rules)
+			if err != nil {
+				return withProjectHint(c.Context(), cn, args[0], err)
+			}
+			return sc.Print(s, func(w io.Writer) { egressRows(w, &s) })
+		},
+	}
+	flags.add(c)
+	c.Flags().BoolVar(&open, "clear", false, "remove all rules, and allow internet access")
+	return c
+}
+
+// egressRows prints a sandbox's outbound access.
+func egressRows(w io.Writer, s *client.Sandbox) {
+	command.Row(w, "internet", strconv.FormatBool(s.AllowInternet))
+	if len(s.Egress.Allow) > 0 {
+		command.Row(w, "allow out", strings.Join(s.Egress.Allow, ", "))
+	}
+	if len(s.Egress.Deny) > 0 {
+		command.Row(w, "deny out", strings.Join(s.Egress.Deny, ", "))
+	}
+}
+
+func (sc sandboxCommands) sandboxEgress() *cobra.Command {
+	var follow bool
+	c := &cobra.Command{
+		Use:   "egress ID",
+		Short: "Show the connections and DNS queries of a sandbox with outbound rules",
+		Long: "Show the connections and DNS queries of a sandbox with outbound rules, and the rule that decided on each.\n\n" +
+			"With -o json, each entry is one line of JSON.",
+		Example: "  cloister sandbox egress inx8o7vmx4f993ay4qv0\n" +
+			"  cloister sandbox egress inx8o7vmx4f993ay4qv0 --follow -o json",
+		Args:              command.Exactly(1, "one sandbox ID"),
+		ValidArgsFunction: sc.Complete(1, sandboxNames),
+		RunE:              func(c *cobra.Command, args []string) error { return sc.printEgressLog(c.Context(), args[0], follow) },
+	}
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "stream new entries")
+	return c
+}
+
+// printEgressLog prints all pages of the log. With follow, it polls for new entries until ctx is canceled.
+func (sc sandboxCommands) printEgressLog(ctx context.Context, id string, follow bool) error {
+	const page, pause = 1000, 500 * time.Millisecond
+	cn, err := sc.Target.Connect()
+	if err != nil {
+		return err
+	}
+	for after := (time.Time{}); ; {
+		entries, err := cn.API.GetSandboxEgressLog(ctx, id, after, page)
+		if follow && ctx.Err() != nil {
+			return nil //nolint:nilerr // the user has ended the command
+		}
+		if err != nil {
+			return withProjectHint(ctx, cn, id, err)
+		}
+		for i := range entries {
+			if err := sc.printEgressEntry(&entries[i]); err != nil {
+				return err
+			}
+			after = entries[i].Time
+		}
+		if len(entries) < page && (!follow || !retry.Wait(ctx, pause)) {
+			return nil
+		}
+	}
+}
+
+func (sc sandboxCommands) printEgressEntry(e *client.EgressEntry) error {
+	switch sc.Output {
+	case command.FormatTable:
+		_, err := fmt.Fprintln(sc.Out, egressLine(e))
+		return err
+	case command.FormatYAML:
+		return sc.Encode([]*client.EgressEntry{e}) // the outputs together form one list
+	default:
+		return json.NewEncoder(sc.Out).Encode(e)
+	}
+}
+
+// egressLine formats an entry. The columns have fixed widths, because entries are printed as they arrive.
+func egressLine(e *client.EgressEntry) string {
+	name := e.Name
+	if quoted := strconv.QuoteToASCII(name); quoted != `"`+name+`"` || strings.Contains(name, " ") { // the sandbox chooses the name
+		name = quoted
+	}
+	target, verdict := cmp.Or(name, e.Address, "-"), e.Verdict
+	if e.Port != 0 {
+		target = net.JoinHostPort(target, strconv.Itoa(e.Port))
+	}
+	var details []string
+	if name != "" && e.Address != "" {
+		details = append(details, "address "+e.Address)
+	}
+	if e.Closed {
+		verdict, details = "closed", append(details, fmt.Sprintf("sent %s, received %s", command.Size(e.SentBytes), command.Size(e.ReceivedBytes)))
+	} else if e.Rule != "" {
+		details = append(details, "rule "+e.Rule)
+	}
+	if e.Reason != "" {
+		details = append(details, e.Reason)
+	}
+	if e.Skipped > 0 {
+		details = append(details, fmt.Sprintf("%d earlier entries were skipped", e.Skipped))
+	}
+	line := fmt.Sprintf("%s  %-7s  %-4s  %-32s  %s", e.Time.Local().Format("2006-01-02 15:04:05.000"), verdict, e.Protocol, target, strings.Join(details, ", "))
+	return strings.TrimRight(line, " ")
+}
