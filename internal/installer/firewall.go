@@ -37,7 +37,7 @@ func (in *Installer) openPorts() []string {
 }
 
 // OpenNames is the rule that lets sandboxes in a network query the DNS server of their node.
-const OpenNames = "each node: TCP and UDP 53 from its sandboxes; with ufw: " + preflight.UFWAllowNames
+const OpenNames = "each node: UDP 53 and 61053, and TCP 53, 61053, 61080 and 61443 from its sandboxes; with ufw: " + preflight.UFWAllowNames
 
 // clientPorts lists a host's non-loopback client ports.
 func (v *session) clientPorts() []string {

@@ -9,10 +9,19 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
-// UFWAllowNames is the ufw command that lets sandboxes in networks query the DNS server of their node.
-const UFWAllowNames = "ufw allow in on " + guestLinks + "+ to any port 53"
+// The ports on which a node serves its sandboxes: the DNS server for networks, and the egress filter.
+const (
+	guestUDPPorts = "53,61053"
+	guestTCPPorts = "53,61053,61080,61443"
+)
+
+// UFWAllowNames is the ufw command that lets sandboxes reach the DNS server and the egress filter of their node.
+const UFWAllowNames = "ufw allow in on " + guestLinks + "+ to any port " + guestUDPPorts + " proto udp && " +
+	"ufw allow in on " + guestLinks + "+ to any port " + guestTCPPorts + " proto tcp"
 
 // flow is traffic that Cloister needs, with the rules that allow it.
 type flow struct {
@@ -45,10 +54,14 @@ func guestFlows(guests netip.Prefix) []flow {
 		iptables: []string{"-i " + plus, "-o " + plus + " -m conntrack --ctstate RELATED,ESTABLISHED"},
 		ufw:      "ufw route allow in on " + plus, firewalld: trust,
 	}, {
-		hook: hookInput, effect: "DNS queries of sandboxes to this host: sandboxes in a network cannot resolve names",
-		packets:  []packet{from(newPacket(unix.IPPROTO_UDP, 53)), from(newPacket(unix.IPPROTO_TCP, 53))},
-		nft:      []string{"iifname " + links + " udp dport 53", "iifname " + links + " tcp dport 53"},
-		iptables: []string{"-i " + plus + " -p udp --dport 53", "-i " + plus + " -p tcp --dport 53"},
+		hook: hookInput, effect: "DNS queries or redirected connections of sandboxes to this host: sandboxes in a network or with outbound rules cannot resolve names or reach them",
+		packets: []packet{
+			from(newPacket(unix.IPPROTO_UDP, 53)), from(newPacket(unix.IPPROTO_TCP, 53)),
+			from(newPacket(unix.IPPROTO_UDP, guestnet.FilterDNSPort)), from(newPacket(unix.IPPROTO_TCP, guestnet.FilterDNSPort)),
+			from(newPacket(unix.IPPROTO_TCP, guestnet.FilterHTTPPort)), from(newPacket(unix.IPPROTO_TCP, guestnet.FilterTLSPort)),
+		},
+		nft:      []string{"iifname " + links + " udp dport { " + guestUDPPorts + " }", "iifname " + links + " tcp dport { " + guestTCPPorts + " }"},
+		iptables: []string{"-i " + plus + " -p udp -m multiport --dports " + guestUDPPorts, "-i " + plus + " -p tcp -m multiport --dports " + guestTCPPorts},
 		ufw:      UFWAllowNames, firewalld: trust,
 	}, {
 		hook: hookOutput, effect: "connections from this host to sandboxes: sandboxes cannot start",
