@@ -22,7 +22,7 @@ import (
 // Options configure a launch. Without Number and Token, the host resumes its previous launch.
 type Options struct {
 	Number uint32
-	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 3 for a new cluster.
+	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 1 for a new cluster.
 	Servers uint32
 	// Token is the secret that all hosts of the cluster share.
 	Token string

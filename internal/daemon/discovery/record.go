@@ -28,9 +28,6 @@ const MaxNumber = 65535
 // Founder is the launch ID of the host that creates the cluster.
 const Founder = 1
 
-// defaultServers is the number of servers in a new cluster.
-const defaultServers = 3
-
 // recordVersion is the format version of the launch record.
 const recordVersion = 1
 

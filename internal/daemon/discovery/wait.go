@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -84,7 +83,7 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 		case err != nil:
 			return err
 		case v.Create:
-			return errors.Join(c.setServers(cmp.Or(record.Servers, defaultServers)), auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir))) // left by an unfinished join
+			return errors.Join(c.setServers(record.Servers), auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir))) // left by an unfinished join
 		case len(v.Servers) > 0:
 			if err = w.join(ctx, v.Servers, &record, w.seat(&record)); err == nil {
 				return c.setServers(record.Servers)
