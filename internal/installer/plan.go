@@ -107,7 +107,7 @@ func MakePlan(v *inventory.Inventory, facts map[string]*Facts, refused map[strin
 		m := &v.Hosts[i]
 		w := HostPlan{Host: m.Name, Role: roleOf(m), Steps: []string{}, Refused: refused[m.Name]}
 		if m.Spare {
-			p.Notes = append(p.Notes, fmt.Sprintf("%s is listed as a server, but a cluster has only one server (%s): it becomes a node", m.Name, v.Server().Name))
+			p.Notes = append(p.Notes, fmt.Sprintf("%s is listed as a server, but `install` creates only one server (%s): it becomes a node", m.Name, v.Server().Name))
 		}
 		if f := facts[m.Name]; f != nil && w.Refused == "" {
 			w.Findings = f.Findings

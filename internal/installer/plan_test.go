@@ -54,7 +54,7 @@ func TestMake(t *testing.T) {
 	if diff := cmp.Diff([]Member{{ID: "9", Name: "left", Role: RoleNode, Installed: true}}, p.Gone); diff != "" {
 		t.Error(diff)
 	}
-	if len(p.Notes) != 2 || !strings.Contains(p.Notes[0], "alone is a node of the cluster, but is not in the inventory") || !strings.Contains(p.Notes[1], "spare is listed as a server, but a cluster has only one server (s)") || len(p.Refused()) != 6 || !p.Changes() {
+	if len(p.Notes) != 2 || !strings.Contains(p.Notes[0], "alone is a node of the cluster, but is not in the inventory") || !strings.Contains(p.Notes[1], "spare is listed as a server, but `install` creates only one server (s)") || len(p.Refused()) != 6 || !p.Changes() {
 		t.Errorf("%+v", p)
 	}
 }

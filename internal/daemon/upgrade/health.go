@@ -75,7 +75,7 @@ func checkVersion(ctx context.Context, dataDir, version string) error {
 	api := localAPI(dataDir)
 	defer api.Close()
 	st, err := api.GetStatus(ctx)
-	if own, err := localAgent(dataDir).status(ctx); err == nil { // on a standby, the API reports the leader's version
+	if own, err := localAgent(dataDir).status(ctx); err == nil && own.Host.Version != "" { // on a standby, the API reports the leader's version
 		st.Version = own.Host.Version
 	}
 	switch {
