@@ -124,7 +124,7 @@ func equalIgnoringTimes(got, want string) bool {
 func TestTokenUsage(t *testing.T) {
 	w := newTokenWorld(t)
 	for args, want := range map[string]string{
-		"token create --role king":            "must be node or proxy",
+		"token create --role king":            "must be node, proxy or server",
 		"token create --role proxy --replace": "replace applies only to nodes, not to a proxy",
 		"token create --ttl 1ns":              "must be 1s to 720h",
 		"token create --ttl 721h":             "ttl 721h0m0s",
@@ -137,7 +137,7 @@ func TestTokenUsage(t *testing.T) {
 			t.Errorf("%s: %+v", args, r)
 		}
 	}
-	if r := w.do("token", "create", "--role", "server"); r.code != exitFailure || !strings.Contains(r.err, "a cluster has one server") {
+	if r := w.do("token", "create", "--role", "server", "--uses", "2"); r.code != exitUsage || !strings.Contains(r.err, "one token for each server") {
 		t.Errorf("%+v", r)
 	}
 	if r := w.do("token", "revoke", "nope"); r.code != exitNotFound {

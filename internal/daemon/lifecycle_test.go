@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,49 +13,37 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// candidate is a server that campaigns for leadership.
+// candidate is a server that can run the expiry loop.
 type candidate struct {
 	*servertest.Cluster
-	leader *leader
+	leader *expiryLoop
 	stop   func()
 }
 
-func newCandidate(t *testing.T, st *store.Store) *candidate {
+func newCandidate(t *testing.T) *candidate {
 	t.Helper()
-	quiet, c := slog.New(slog.DiscardHandler), servertest.NewCluster(t, nil)
-	l := newLeader(config.Default(), st, c.Server, quiet, prometheus.NewRegistry())
+	c := servertest.NewCluster(t, nil)
+	return &candidate{Cluster: c, leader: newExpiryLoop(config.Default(), c.Server, slog.New(slog.DiscardHandler), prometheus.NewRegistry())}
+}
+
+func (c *candidate) start(t *testing.T) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- l.run(ctx) }()
-	stop := func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}
-	return &candidate{Cluster: c, leader: l, stop: stop}
+	var loop sync.WaitGroup
+	loop.Go(func() { c.leader.run(ctx) })
+	c.stop = func() { cancel(); loop.Wait() }
 }
 
 func (c *candidate) leads() bool { return testutil.ToFloat64(c.leader.leading) == 1 }
 
-// TestLeaderHandover hands expiry over from one server to another. At most one leads at a time, and each sandbox expires once and not
-// early.
+// TestLeaderHandover hands expiry over from one server to another. Each sandbox expires once and not early.
 func TestLeaderHandover(t *testing.T) {
-	st, err := store.Open(t.Context(), store.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := st.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	first := newCandidate(t, st)
+	first := newCandidate(t)
+	first.start(t)
 	first.until(t, "the first to become leader", first.leads)
-	second := newCandidate(t, st)
+	second := newCandidate(t)
 	second.Join(t, first.Node) // one node, two servers
 	ends := make(map[string]time.Time)
 	for i := range 20 {
@@ -83,6 +72,7 @@ func TestLeaderHandover(t *testing.T) {
 	}
 	first.until(t, "some have ended", ended(5))
 	first.stop()
+	second.start(t)
 	second.until(t, "the second to become leader", second.leads)
 	second.until(t, "all to stop", ended(len(ends)))
 	second.stop()

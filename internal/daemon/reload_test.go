@@ -19,6 +19,7 @@ func TestReloadSettings(t *testing.T) {
 		log: slog.New(slog.DiscardHandler), server: &serverRole{Server: c.Server},
 		reload: func() (*config.Config, error) { return next, broken },
 	}
+	d.leading.Store(d.server)
 	strategy := func() scheduler.Strategy {
 		d.reloadSettings(t.Context())
 		p, _ := c.Nodes.SchedulerPolicy()

@@ -83,7 +83,7 @@ func joinsRefused(t *testing.T, c *harness.Cluster, used, fresh string) {
 		{"not a token", at, "v1.nothing", "token", nil},
 		{"another secret", at, fresh[:len(fresh)-4] + "0000", "its secret is wrong", nil},
 		{"name already taken", at, fresh, ", which is ready; choose another with --node-name", []string{"--name", c.Nodes[0].Name}},
-		{"server", at, fresh, "a cluster has one server", []string{"--role", "server"}},
+		{"server", at, fresh, "is for a node, not for a server", []string{"--role", "server"}},
 		{"connection refused", net.JoinHostPort(c.Server.Addr.String(), "9"), fresh, "cannot connect", nil},
 	} {
 		out, code := try(t, stranger, append([]string{"join", tc.at, "--token", tc.token, "--detach"}, tc.more...)...)

@@ -217,6 +217,10 @@ func TestLostQuorum(t *testing.T) {
 		return survivor.Client().GetProject(ctx, "kept")
 	})
 	awaitSameAudit(t, c.Servers...)
+	c.Wait("the survivor's own copy of the templates", func(context.Context) bool { // it is refreshed every few seconds
+		text, _ := os.ReadFile(filepath.Join(survivor.DataDir(), "node", "templates.json"))
+		return strings.Contains(string(text), "sha256:")
+	})
 	if out, code := try(t, survivor, "server", "recover"); code == 0 || !strings.Contains(out, "cloister down") {
 		t.Errorf("recover while the daemon runs: exit code %d, %s", code, out)
 	}
@@ -373,7 +377,7 @@ func TestLaunchedServers(t *testing.T) {
 	c := harness.Gather(t, lab, all...)
 	c.Servers, c.Nodes = all, nil
 	launch := func(id int, token string, hosts ...*harness.Machine) {
-		args := []string{"--base-sources", "dir:" + tree, "--id", strconv.Itoa(id), "--token", token}
+		args := []string{"--base-sources", "dir:" + tree, "--id", strconv.Itoa(id), "--token", token, "--servers", "3"}
 		for _, h := range hosts {
 			args = append(args, h.Addr.String())
 		}
@@ -401,7 +405,7 @@ func TestLaunchedServers(t *testing.T) {
 	box := persist(t, func(ctx context.Context) (client.Sandbox, error) {
 		return c.Client().CreateSandbox(ctx, client.CreateSandboxRequest{TimeoutSeconds: 600})
 	})
-	launch(1, next)
+	launch(1, next, all[1])
 	c.Leader(all...)
 	if got := state(t.Context(), all[0], box.ID); got != "running" {
 		t.Errorf("the first host sees the sandbox as %q", got)

@@ -31,7 +31,7 @@ type suite struct {
 	tests []string
 	// first are long tests that would otherwise start last and delay the end of the run.
 	first []string
-	// alone are tests that start dozens of sandboxes at once. They take all slots, because they would starve other tests.
+	// alone are tests that start dozens of sandboxes at once, or that need timely elections. They take all slots.
 	alone []string
 	// nested is a build tag of tests that the suite's own tests compile and run inside a VM.
 	nested string
@@ -62,7 +62,7 @@ func defaultSuites() []suite {
 		{name: "chaos", packages: []string{"test/chaos"}, timeout: 10 * time.Minute},
 		{
 			name: "hosts", packages: []string{"test/hosts/..."}, timeout: 10 * time.Minute,
-			alone: []string{"TestCrowdWakes"},
+			alone: []string{"TestCrowdWakes", "TestFailover"},
 			first: []string{"TestStorm", "TestMatrix", "TestDrivers", "TestWorkshopOfVMs", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"},
 		},
 	}
@@ -131,6 +131,10 @@ func fullSuites() []suite {
 		{
 			name: "manual", tier: tierFull, packages: []string{"test/hosts/systemd"}, tests: []string{"TestManual", "TestRestoreOnANewHost", "TestClusterTutorial", "TestInstallRunsNFSServer"},
 			weight: emulationWeight, timeout: 30 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
+		},
+		{
+			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
+			tests: []string{"TestLostQuorum", "TestServersJoinAndLeave", "TestLaunchedServers", "TestNoRequestFailsInAHandover"},
 		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
 		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: whole, timeout: 60 * time.Minute},

@@ -45,7 +45,7 @@ func newScheduled(t *testing.T) *scheduled {
 func (s *scheduled) restart(t *testing.T) {
 	t.Helper()
 	s.stop()
-	s.Service = backup.NewService(backup.Config{
+	s.Service = backup.NewService(t.Context(), backup.Config{
 		Schedule: backup.Schedule{
 			To: must(backup.NewLocation(s.dir, nil))(t), Interval: 24 * time.Hour, Keep: 3, Passphrase: func() (string, error) { return passphrase, nil },
 		},

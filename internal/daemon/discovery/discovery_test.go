@@ -181,13 +181,13 @@ func serve(t *testing.T, i invites) string {
 func TestRequestInvite(t *testing.T) {
 	key, other := newKey(t, "the phrase of all machines"), newKey(t, "another phrase, as long")
 	at := serve(t, invites{door: discovery.Inviter{Key: key}})
-	if token, err := discovery.RequestInvite(t.Context(), at, key); err != nil || token != "token" {
-		t.Errorf("invited with %q, %v", token, err)
+	if invite, err := discovery.RequestInvite(t.Context(), at, key, 0); err != nil || invite.Token != "token" {
+		t.Errorf("invited with %q, %v", invite.Token, err)
 	}
-	if _, err := discovery.RequestInvite(t.Context(), at, other); connect.CodeOf(err) != connect.CodePermissionDenied {
+	if _, err := discovery.RequestInvite(t.Context(), at, other, 0); connect.CodeOf(err) != connect.CodePermissionDenied {
 		t.Errorf("with the wrong token: %v; want it denied", err)
 	}
-	if _, err := discovery.RequestInvite(t.Context(), serve(t, invites{proof: []byte("guess")}), key); !errors.Is(err, errdefs.ErrDenied) {
+	if _, err := discovery.RequestInvite(t.Context(), serve(t, invites{proof: []byte("guess")}), key, 0); !errors.Is(err, errdefs.ErrDenied) {
 		t.Errorf("from a server that does not know the token: %v; want it denied", err)
 	}
 }

@@ -172,7 +172,7 @@ func TestJoinRejectsInvalidRequests(t *testing.T) {
 		"unknown":                 {func(r *clusterv1.JoinRequest) { r.Token = unknown }, errdefs.ErrDenied, "does not exist"},
 		"wrong secret":            {func(r *clusterv1.JoinRequest) { r.Token = node[:len(node)-4] + "0000" }, errdefs.ErrDenied, "secret is wrong"},
 		"proxy's token":           {func(r *clusterv1.JoinRequest) { r.Token = proxy }, errdefs.ErrDenied, "is for a proxy"},
-		"server":                  {func(r *clusterv1.JoinRequest) { r.Role = clusterv1.Role_ROLE_SERVER }, errdefs.ErrUnsupported, "a cluster has one server"},
+		"server":                  {func(r *clusterv1.JoinRequest) { r.Role = clusterv1.Role_ROLE_SERVER }, errdefs.ErrUnsupported, "cannot join as a server"},
 		"no role":                 {func(r *clusterv1.JoinRequest) { r.Role = 0 }, errdefs.ErrInvalid, "must be node or proxy"},
 		"odd id":                  {func(r *clusterv1.JoinRequest) { r.Id = "../../" }, errdefs.ErrInvalid, "6 characters"},
 		"odd name":                {func(r *clusterv1.JoinRequest) { r.Name = "a b" }, errdefs.ErrInvalid, `name "a b"`},

@@ -31,7 +31,7 @@ func TestInvite(t *testing.T) {
 	if _, err := c.Membership.Invite(t.Context(), &clusterv1.InviteRequest{Proof: []byte("ask")}); err == nil || !strings.Contains(err.Error(), "was not started with `cloister launch`") {
 		t.Errorf("invite on a server that was not launched: %v", err)
 	}
-	c.Membership.SetLaunch(1, fakeLaunch{})
+	c.Membership.SetLaunch(1, 0, fakeLaunch{})
 	if _, err := c.Membership.Invite(t.Context(), &clusterv1.InviteRequest{Proof: []byte("guess")}); err == nil || !strings.Contains(err.Error(), "another token") {
 		t.Errorf("wrong proof: %v", err)
 	}
@@ -50,7 +50,7 @@ func TestInvite(t *testing.T) {
 // TestLaunchIDsAreUnique joins hosts with the same launch ID concurrently.
 func TestLaunchIDsAreUnique(t *testing.T) {
 	c, any := newJoinCluster(t), 0
-	c.Membership.SetLaunch(1, fakeLaunch{})
+	c.Membership.SetLaunch(1, 0, fakeLaunch{})
 	token := c.token(t, membership.TokenRequest{Uses: &any})
 	ask := func(id string, number uint32) error {
 		req, _ := newJoiningHost(t, id, "node-"+id).request(t, token)
@@ -86,7 +86,7 @@ func TestLaunchIDsAreUnique(t *testing.T) {
 // TestRevokeInvites checks that a join token that was obtained with the old launch token is useless afterwards, and that others still work.
 func TestRevokeInvites(t *testing.T) {
 	c := newJoinCluster(t)
-	c.Membership.SetLaunch(1, fakeLaunch{})
+	c.Membership.SetLaunch(1, 0, fakeLaunch{})
 	ordinary := c.token(t, membership.TokenRequest{})
 	invite, err := c.Membership.Invite(t.Context(), &clusterv1.InviteRequest{Proof: []byte("ask")})
 	if err != nil {

@@ -27,7 +27,7 @@ func TestTokenRequests(t *testing.T) {
 		"negative uses":       {membership.TokenRequest{Uses: number(-1)}, errdefs.ErrInvalid},
 		"too many uses":       {membership.TokenRequest{Uses: number(1001)}, errdefs.ErrInvalid},
 		"unknown role":        {membership.TokenRequest{Role: "king"}, errdefs.ErrInvalid},
-		"server role":         {membership.TokenRequest{Role: types.RoleServer}, errdefs.ErrUnsupported},
+		"two servers":         {membership.TokenRequest{Role: types.RoleServer, Uses: number(2)}, errdefs.ErrInvalid},
 	} {
 		made, err := c.Membership.CreateToken(t.Context(), tt.req)
 		if !errors.Is(err, tt.kind) {

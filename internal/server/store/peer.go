@@ -123,7 +123,7 @@ func OpenPeer(ctx context.Context, cfg PeerConfig) (*Peer, error) {
 	if _, err := readMasterKey(filepath.Join(cfg.Dir, masterKeyName)); err != nil { // open would create one for an empty replica
 		return nil, err
 	}
-	s, err := open(ctx, cfg.Config, func(ctx context.Context, base Config) (*embed.Etcd, error) {
+	s, err := openWith(ctx, cfg.Config, func(ctx context.Context, base Config) (*embed.Etcd, error) {
 		cfg.Config = base
 		return startPeer(ctx, cfg, file)
 	})

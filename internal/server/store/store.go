@@ -69,7 +69,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if IsReplicated(cfg.Dir) {
 		return nil, errdefs.Conflictf("the store in %s is one of several replicas and cannot be opened alone", cfg.Dir)
 	}
-	s, err := open(ctx, cfg, startMember)
+	s, err := openWith(ctx, cfg, startMember)
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// open locks and prepares the directory, and starts etcd with start.
-func open(ctx context.Context, cfg Config, start func(context.Context, Config) (*embed.Etcd, error)) (*Store, error) {
+// openWith locks and prepares the directory, and starts etcd with start.
+func openWith(ctx context.Context, cfg Config, start func(context.Context, Config) (*embed.Etcd, error)) (*Store, error) {
 	if cfg.Dir == "" || cfg.Logger == nil {
 		return nil, errdefs.Invalidf("store: a directory and a logger are required")
 	}
