@@ -240,7 +240,7 @@ func TestLostQuorum(t *testing.T) {
 	survivor.Again()
 	c.Server = survivor
 	c.Wait("the node to find the survivor", func(ctx context.Context) bool { return nodeState(ctx, c, node) == "ready" })
-	out, code = try(t, survivor, "restore", "finish", "--force")
+	out, code = try(t, survivor, "restore", "finish", "--yes")
 	hasAll(t, out, code, 0)
 	if _, err := c.Client().GetProject(t.Context(), "kept"); err != nil {
 		t.Error(err)
