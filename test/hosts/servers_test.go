@@ -269,6 +269,7 @@ func TestLostQuorum(t *testing.T) {
 		m.Again()
 	}
 	c.Leader()
+	c.Wait("the node to return to the survivor", func(ctx context.Context) bool { return nodeState(ctx, c, node) == "ready" })
 	awaitWork(t, lost[0], box.ID)
 	awaitSameAudit(t, c.Servers...)
 }

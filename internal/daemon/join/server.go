@@ -169,17 +169,23 @@ func (j *serverJoin) prepare(ctx context.Context, known types.NodeID, existing s
 	} else if id == "" || existing.Removed {
 		id = string(types.NewNodeID())
 	}
-	if err := errors.Join(os.MkdirAll(j.staged(), 0o700), durable.Write(j.staged("id"), []byte(id), 0o600)); err != nil {
-		return fmt.Errorf("store the server's ID: %w", err)
-	}
 	node, err := datadir.NodeID(ctx, j.dataDir, known)
 	address := ServerAddress(j.cfg, j.choices.Address, j.server)
 	_, storePort, _ := net.SplitHostPort(j.cfg.StoreAddr) // validated when the settings were loaded
 	j.request = &clusterv1.JoinServerRequest{
-		Token: j.token.Text, Id: id, Name: j.choices.Name, Version: version, NodeId: string(node), Number: j.number, Settings: j.cfg.SharedSettings(),
+		Token: j.token.Text, Name: j.choices.Name, Version: version, NodeId: string(node), Number: j.number, Settings: j.cfg.SharedSettings(),
 		Address: address, StoreAddress: net.JoinHostPort(socket.Hostname(address), storePort),
 	}
-	return err
+	return errors.Join(err, j.storeID(id))
+}
+
+// storeID sets the ID in the request, and stores it.
+func (j *serverJoin) storeID(id string) error {
+	j.request.Id = id
+	if err := errors.Join(os.MkdirAll(j.staged(), 0o700), durable.Write(j.staged("id"), []byte(id), 0o600)); err != nil {
+		return fmt.Errorf("store the server's ID: %w", err)
+	}
+	return nil
 }
 
 // copyStore retries until the cluster has admitted this server and the staged replica has its data. It returns the replica's identity.
@@ -191,6 +197,9 @@ func (j *serverJoin) copyStore(ctx context.Context, existing store.PeerFile) (st
 			responded = time.Now()
 		}
 		file := existing
+		if resp.GetIdTaken() {
+			err = cmp.Or(j.storeID(string(types.NewNodeID())), errdefs.Unavailablef("another server has this host's old ID"))
+		}
 		if err == nil && (!resp.GetMember() || existing.ID != j.request.GetId()) {
 			file, err = j.startReplica(ctx, resp)
 		}

@@ -26,7 +26,7 @@ type State struct {
 	Term types.Term `json:"term"`
 	// Leader is the HOST:PORT of the term's leader. It is empty if it is unknown.
 	Leader string `json:"leader,omitempty"`
-	// Servers are the HOST:PORT of all servers. It is empty if the cluster has a single server.
+	// Servers are the HOST:PORT of all servers. It is empty if the cluster has always had a single server.
 	Servers []string `json:"servers,omitempty"`
 }
 
@@ -103,8 +103,8 @@ func (t *Tracker) Identify(conn tls.ConnectionState) (types.Member, error) {
 		if s.Term == term {
 			return
 		}
-		if term.Era != s.Term.Era {
-			s.Servers = nil // they have the store from before a restore
+		if t.wasDeleted() { // otherwise a recovered server is among them
+			s.Servers = nil
 		}
 		s.Term, s.Leader = term, ""
 	})

@@ -31,7 +31,9 @@ func (t *Tracker) Watch(ctx context.Context, conf func(types.Member) *tls.Config
 	for {
 		state, changed := t.watch()
 		wanted := state.Servers
-		if state.Term.Revision > 0 && len(wanted) == 0 {
+		if state.Term.Revision == 0 { // a single server announces nothing
+			wanted = nil
+		} else if len(wanted) == 0 {
 			wanted = seeds()
 		}
 		for address, stop := range stops {

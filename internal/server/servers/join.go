@@ -61,6 +61,9 @@ func (m *Manager) join(ctx context.Context, req *clusterv1.JoinServerRequest) (*
 		return nil, err
 	}
 	known, unknown := find(all.Servers, joiner.ID)
+	if resp.IdTaken = unknown == nil && (m.cfg.Leader == nil || known.Name != joiner.Name); resp.GetIdTaken() {
+		return resp, nil // a recovered or restored server has the ID of the cluster's first server
+	}
 	if resp.Member = unknown == nil && m.hasStarted(known.RaftID); resp.GetMember() {
 		return resp, nil
 	}

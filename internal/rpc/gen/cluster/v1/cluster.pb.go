@@ -295,7 +295,9 @@ type JoinServerResponse struct {
 	// etcd's initial cluster.
 	Members string `protobuf:"bytes,4,opt,name=members,proto3" json:"members,omitempty"`
 	// HOST:PORT of the leader's store port.
-	StoreAddress  string `protobuf:"bytes,5,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
+	StoreAddress string `protobuf:"bytes,5,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
+	// Another server has the ID, as after a recovery. The host must repeat the request with a new ID.
+	IdTaken       bool `protobuf:"varint,6,opt,name=id_taken,json=idTaken,proto3" json:"id_taken,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +365,13 @@ func (x *JoinServerResponse) GetStoreAddress() string {
 		return x.StoreAddress
 	}
 	return ""
+}
+
+func (x *JoinServerResponse) GetIdTaken() bool {
+	if x != nil {
+		return x.IdTaken
+	}
+	return false
 }
 
 type InviteRequest struct {
@@ -1325,14 +1334,15 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bsettings\x18\t \x03(\v2+.cluster.v1.JoinServerRequest.SettingsEntryR\bsettings\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x02\n" +
 	"\x12JoinServerResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12?\n" +
 	"\x05files\x18\x03 \x03(\v2).cluster.v1.JoinServerResponse.FilesEntryR\x05files\x12\x18\n" +
 	"\amembers\x18\x04 \x01(\tR\amembers\x12#\n" +
-	"\rstore_address\x18\x05 \x01(\tR\fstoreAddress\x1a8\n" +
+	"\rstore_address\x18\x05 \x01(\tR\fstoreAddress\x12\x19\n" +
+	"\bid_taken\x18\x06 \x01(\bR\aidTaken\x1a8\n" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
