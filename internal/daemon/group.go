@@ -264,7 +264,7 @@ func (g *groupRole) retire(ctx context.Context) {
 	led := g.elector.Leads()
 	g.elector.Retire(ctx)
 	linked := func(m *memberRole) bool { return m == nil || m.link.Connected() }
-	for end := time.Now().Add(shutdownNoticeTimeout); led && !(linked(g.host.member) && linked(g.proxy)) && time.Now().Before(end); {
+	for end := time.Now().Add(shutdownNoticeTimeout); led && (!linked(g.host.member) || !linked(g.proxy)) && time.Now().Before(end); {
 		sleepUntil(ctx, time.Now().Add(tablePollInterval))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -24,7 +25,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/webhook"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // serverRole is the control plane: of a single server for the life of the process, or of a leader for one term.

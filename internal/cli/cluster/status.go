@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -47,20 +48,23 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 			if again {
 				return install.Welcome(c.Context(), cc.App, cn, st)
 			}
-			return cc.Print(st, func(w io.Writer) {
-				statusTable(w, st)
-				if st.Project == "" {
-					serverRows(c.Context(), w, cn.API)
-				}
-				if st.Member == nil && st.Project == "" {
-					certificateRows(c.Context(), w, cn.API)
-				}
-			})
+			return cc.Print(st, func(w io.Writer) { printStatus(c.Context(), w, cn.API, st) })
 		},
 	}
 	c.Flags().BoolVar(&again, "welcome", false, "show the usage instructions that 'cloister install' printed")
 	of.flags(c)
 	return c
+}
+
+func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client.Status) {
+	statusTable(w, st)
+	if st.Project != "" {
+		return
+	}
+	serverRows(ctx, w, api)
+	if st.Member == nil {
+		certificateRows(ctx, w, api)
+	}
 }
 
 func statusTable(w io.Writer, st client.Status) {

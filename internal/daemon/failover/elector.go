@@ -101,8 +101,8 @@ func New(cfg Config) *Elector {
 
 // renewContexts requires mu.
 func (e *Elector) renewContexts() {
-	e.tenure, e.endTenure = context.WithCancel(context.Background())     //nolint:gosec,fatcontext // canceled by observe
-	e.requests, e.cutRequests = context.WithCancel(context.Background()) //nolint:gosec,fatcontext // likewise
+	e.tenure, e.endTenure = context.WithCancel(context.Background())
+	e.requests, e.cutRequests = context.WithCancel(context.Background())
 }
 
 // update applies a change under mu, and wakes all waiters.
@@ -242,7 +242,7 @@ func (e *Elector) Leaderless() time.Duration {
 
 // Leader waits until another server leads, and returns its address and a context that is done when its term ends.
 func (e *Elector) Leader(ctx context.Context) (address string, tenure context.Context, err error) {
-	if !e.await(ctx, func() bool { address, tenure = e.leader.Address, e.tenure; return e.followsOther() }) { //nolint:fatcontext // a copy, not a child
+	if !e.await(ctx, func() bool { address, tenure = e.leader.Address, e.tenure; return e.followsOther() }) {
 		return "", nil, ctx.Err()
 	}
 	return address, tenure, nil
@@ -274,7 +274,7 @@ func (e *Elector) campaign(ctx context.Context) {
 func (e *Elector) transferToAny(ctx context.Context) bool {
 	peer := e.cfg.Peer
 	voters := peer.Local.RaftMembers()
-	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // two servers that cannot lead must not take turns
+	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) //nolint:gosec // two servers that cannot lead must not take turns
 	for _, m := range voters {
 		if m.Voter && m.ID != peer.RaftID() && peer.RaftLeader() == peer.RaftID() {
 			_ = e.transfer(ctx, m.ID) // try the next one

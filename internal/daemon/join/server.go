@@ -128,7 +128,8 @@ func (j *join) checkServerDir(ctx context.Context) (existing store.PeerFile, kep
 	if kept, err = ReadChoices(j.dataDir); err != nil {
 		return existing, kept, err
 	}
-	clusterID, dir := "", datadir.StoreDir(j.dataDir)
+	var clusterID string
+	dir := datadir.StoreDir(j.dataDir)
 	switch id, idErr := OpenIdentity(j.dataDir); {
 	case store.IsReplicated(dir):
 		if existing, err = store.ReadPeerFile(dir); err != nil {

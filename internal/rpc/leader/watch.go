@@ -44,7 +44,7 @@ func (t *Tracker) Watch(ctx context.Context, conf func(types.Member) *tls.Config
 		}
 		for _, address := range wanted {
 			if stops[address] == nil {
-				own, stop := context.WithCancel(ctx) //nolint:gosec // stopped above, or with ctx
+				own, stop := context.WithCancel(ctx)
 				stops[address] = stop
 				watches.Go(func() { t.watchServer(own, address, conf) })
 			}
