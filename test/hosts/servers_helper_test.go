@@ -22,21 +22,21 @@ import (
 )
 
 // threeServers starts three servers that are also nodes and proxies, and waits until they are voters and two nodes have the template.
-func threeServers(t testing.TB, s harness.Shape) *harness.Cluster {
-	t.Helper()
+func threeServers(tb testing.TB, s harness.Shape) *harness.Cluster {
+	tb.Helper()
 	s.AllInOne = true
-	c := harness.NewCluster(t, s)
+	c := harness.NewCluster(tb, s)
 	c.AddServer("server2")
 	c.AddServer("server3")
 	c.Leader()
-	awaitTemplateCopies(t, c)
+	awaitTemplateCopies(tb, c)
 	return c
 }
 
 // awaitTemplateCopies waits until the default template would survive the loss of a host.
-func awaitTemplateCopies(t testing.TB, c *harness.Cluster) {
-	t.Helper()
-	harness.Eventually(t, func(ctx context.Context) error {
+func awaitTemplateCopies(tb testing.TB, c *harness.Cluster) {
+	tb.Helper()
+	harness.Eventually(tb, func(ctx context.Context) error {
 		base, err := c.Client().GetTemplate(ctx, "base")
 		if err != nil {
 			return err
@@ -55,9 +55,9 @@ func awaitTemplateCopies(t testing.TB, c *harness.Cluster) {
 }
 
 // persist repeats a request until it succeeds. A busy test host can cause an election at any time.
-func persist[T any](t testing.TB, request func(ctx context.Context) (T, error)) (out T) {
-	t.Helper()
-	harness.Eventually(t, func(ctx context.Context) (err error) {
+func persist[T any](tb testing.TB, request func(ctx context.Context) (T, error)) (out T) {
+	tb.Helper()
+	harness.Eventually(tb, func(ctx context.Context) (err error) {
 		out, err = request(ctx)
 		return err
 	})
@@ -65,9 +65,9 @@ func persist[T any](t testing.TB, request func(ctx context.Context) (T, error)) 
 }
 
 // pinnedSandbox creates a sandbox on a host's node, through the cluster's current server.
-func pinnedSandbox(t testing.TB, c *harness.Cluster, project string, m *harness.Machine) client.Sandbox {
-	t.Helper()
-	return persist(t, func(ctx context.Context) (client.Sandbox, error) {
+func pinnedSandbox(tb testing.TB, c *harness.Cluster, project string, m *harness.Machine) client.Sandbox {
+	tb.Helper()
+	return persist(tb, func(ctx context.Context) (client.Sandbox, error) {
 		return c.Client().WithProject(project).CreateSandbox(ctx, client.CreateSandboxRequest{
 			TimeoutSeconds: 900, Metadata: map[string]string{"cloister.dev/node-selector": "cloister.dev/hostname=" + m.Name},
 		})
