@@ -59,7 +59,13 @@ func (c *Cluster) CreateAt(ctx context.Context, node types.NodeID, msg *agentv1.
 		return types.Sandbox{}, err
 	}
 	if err := CheckSupported(node, msg, resp.GetSandbox()); err != nil {
-		_, killErr := agent.Kill(ctx, &agentv1.KillRequest{Id: resp.GetSandbox().GetId(), Reason: "its node runs an older version that does not support the requested settings"})
+		const reason = "its node runs an older version that does not support the requested settings"
+		_, killErr := agent.Kill(ctx, &agentv1.KillRequest{Id: resp.GetSandbox().GetId(), Reason: reason})
+		if killErr == nil { // a late report of its start must not list it
+			if box, err := c.IndexResponse(node, resp.GetSandbox()); err == nil {
+				c.Tombstone(box.ID, reason)
+			}
+		}
 		return types.Sandbox{}, errors.Join(err, wire.FromNode(node, killErr))
 	}
 	return c.IndexResponse(node, resp.GetSandbox())
