@@ -26,6 +26,16 @@ func quiet(message string, fields []zapcore.Field) bool {
 	})
 }
 
+// aboutFailover reports whether an etcd log line only repeats that a server is unreachable or that the leader has changed. etcd's line "peer
+// became inactive" and the events of the servers report that once.
+func aboutFailover(message string) bool {
+	return slices.ContainsFunc([]string{
+		"lost TCP streaming connection", "closed TCP streaming connection", "failed to reach the peer URL", "failed to get version",
+		"prober detected unhealthy status", "ignored out-of-date read index response", "waiting for ReadIndex response took too long",
+		"dropped internal Raft message",
+	}, func(prefix string) bool { return strings.HasPrefix(message, prefix) })
+}
+
 // zapLogger returns a zap logger whose warnings and errors appear in log as "etcd" lines.
 func zapLogger(log *slog.Logger) *zap.Logger {
 	return zap.New(&slogCore{log: log}, zap.WithFatalHook(fatal{log}))
@@ -74,6 +84,8 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	level := slog.LevelWarn
 	if e.Level > zapcore.WarnLevel {
 		level = slog.LevelError
+	} else if aboutFailover(e.Message) {
+		level = slog.LevelDebug
 	}
 	all := append([]slog.Attr{slog.String("detail", e.Message)}, attrs(fields)...)
 	c.log.LogAttrs(context.Background(), level, "etcd", all...)

@@ -22,6 +22,7 @@ func TestZapLogger(t *testing.T) {
 	log.Info("not shown")
 	log.Warn("Running http and grpc server on single port. This is not recommended for production.")
 	log.Error("failed to update storage version", zap.Error(errors.New("cannot detect: missing term information")))
+	log.Warn("lost TCP streaming connection with remote peer")
 	log.With(zap.String("local-member-id", "abc")).Warn("slow fdatasync", zap.Int("took", 3))
 	log.Error("failed to update storage version", zap.Error(errors.New("disk on fire")))
 	want := `level=WARN msg=etcd local_member_id=abc detail="slow fdatasync" took=3
