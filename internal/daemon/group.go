@@ -89,6 +89,7 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 		return err
 	}
 	local.HandleFunc("GET "+servers.ImagePath, g.standby.ServeImage)
+	local.HandleFunc("POST "+servers.MirrorPath, g.standby.ServeMirror)
 	local.Handle(upgrade.Path, upgrades{d}.newAgent())
 	g.elector.Register(d.metrics)
 	return g.buildMembers(ctx)

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"os"
@@ -54,7 +55,8 @@ func (g *groupRole) buildPlane(ctx context.Context, term *store.Term) (*failover
 	root.Handle("/", asAdmin(api))
 	d.handleRootRoutes(root, s)
 	return &failover.Plane{
-		API: api, Root: root, Standbys: s.Servers.Handler(), EndStreams: s.endStreams, Flush: writer.Flush,
+		API: api, Root: root, Standbys: s.Servers.Handler(), EndStreams: s.endStreams,
+		Flush:  func(ctx context.Context) error { return errors.Join(s.Projects.FlushUsage(ctx), writer.Flush(ctx)) },
 		Run:    func(ctx context.Context, members, ssh net.Listener) error { return s.lead(ctx, writer, members, ssh) },
 		Settle: func(ctx context.Context) { s.settle(ctx, failedNode(all, term.Previous)) },
 		Successor: func(ctx context.Context) (uint64, error) {

@@ -2,6 +2,7 @@ package cputime
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,15 +16,19 @@ type Counter struct {
 	on bool
 	// known is the CPU time counted so far for each guest. changed has the entries modified since the last Read.
 	known   map[types.GuestRun]types.CountedRun
-	changed map[types.GuestRun]types.CountedRun
-	used    map[types.Project]time.Duration
+	changed map[types.GuestRun]Change
+}
+
+// Change is the CPU time that a guest has used since the last Read, and its new total. The caller must store both atomically.
+type Change struct {
+	Project types.Project
+	Added   time.Duration
+	Run     types.CountedRun
 }
 
 // NewCounter returns an empty Counter.
 func NewCounter() *Counter {
-	return &Counter{
-		known: make(map[types.GuestRun]types.CountedRun), changed: make(map[types.GuestRun]types.CountedRun), used: make(map[types.Project]time.Duration),
-	}
+	return &Counter{known: make(map[types.GuestRun]types.CountedRun), changed: make(map[types.GuestRun]Change)}
 }
 
 // Load restores the state of an earlier Counter and enables counting. Call it before the first report. A server that records no usage never
@@ -46,24 +51,18 @@ func (c *Counter) Take(all []Reading, now time.Time) {
 	}
 	for _, r := range all {
 		was := c.known[r.GuestRun]
-		if grew := r.Used - was.Used; grew > 0 {
-			c.used[r.Project] += grew
-		}
 		next := types.CountedRun{GuestRun: r.GuestRun, Used: max(r.Used, was.Used), Over: r.Over || was.Over, At: now.UTC()}
-		c.known[r.GuestRun], c.changed[r.GuestRun] = next, next
+		c.known[r.GuestRun] = next
+		c.changed[r.GuestRun] = Change{Project: r.Project, Added: c.changed[r.GuestRun].Added + next.Used - was.Used, Run: next}
 	}
 }
 
-// Read returns each project's CPU time since the last call, and the updated per-guest totals. The caller must store both atomically.
-func (c *Counter) Read(now time.Time) (map[types.Project]time.Duration, []types.CountedRun) {
+// Read returns the changes since the last call.
+func (c *Counter) Read(now time.Time) []Change {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	used, changed := c.used, make([]types.CountedRun, 0, len(c.changed))
-	for _, r := range c.changed {
-		changed = append(changed, r)
-	}
-	c.used = make(map[types.Project]time.Duration)
+	changed := slices.Collect(maps.Values(c.changed))
 	clear(c.changed)
 	maps.DeleteFunc(c.known, func(_ types.GuestRun, r types.CountedRun) bool { return r.Expired(now) })
-	return used, changed
+	return changed
 }

@@ -18,10 +18,10 @@ func TestCPUTimeIsCountedOnce(t *testing.T) {
 		counter.Load(nil)
 		stored, sum := make(map[types.GuestRun]types.CountedRun), time.Duration(0)
 		keep := func() {
-			used, runs := counter.Read(now)
-			sum += used["course"]
-			for _, r := range runs {
-				stored[r.GuestRun] = r
+			for _, c := range counter.Read(now) {
+				if stored[c.Run.GuestRun] = c.Run; c.Project == "course" {
+					sum += c.Added
+				}
 			}
 		}
 		report := func(lost bool) {

@@ -51,6 +51,9 @@ func (r CountedRun) Expired(now time.Time) bool {
 	return age > runTTL || r.Over && age > exitedRunTTL
 }
 
+// MaxUsageItems limits the samples, and the runs, in a UsageBatch. A larger one would not fit into one entry of the replication log.
+const MaxUsageItems = 400
+
 // UsageBatch is stored atomically: new usage, and the per-guest CPU totals that it includes.
 type UsageBatch struct {
 	Usage []Usage

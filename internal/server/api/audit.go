@@ -10,14 +10,12 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/audit"
 )
 
-// record adds a write or a denied request to the audit log.
+// record adds a write or a denied request to the audit log, once.
 func (op *operation) record() {
-	if op.edge.audit == nil {
+	if op.edge.audit == nil || op.recorded || op.reads() && !op.denied() {
 		return
 	}
-	if op.reads() && !op.denied() {
-		return
-	}
+	op.recorded = true
 	r := audit.Record{
 		Time: time.Now().UTC(), Key: op.key.ID, KeyName: op.key.Name, KeyProject: op.key.Project, Role: op.key.Role, User: cmp.Or(op.key.User.Name, op.caller.User.Name), Project: op.project,
 		Client: op.request.RemoteAddr, Operation: op.name(), On: op.target(), Made: op.caller.Created, RequestID: op.id, Status: op.w.status,
@@ -30,8 +28,12 @@ func (op *operation) record() {
 		r.Reason = op.err.Error()
 	}
 	op.edge.audit.Add(r)
-	// With several servers, the response waits until its record would survive a failover. Sandbox operations cannot afford that wait.
-	if r.Status < http.StatusBadRequest && !r.Anonymous && op.route.action.Resource != "sandboxes" {
+	// With several servers, the response waits until its record would survive a failover.
+	switch {
+	case r.Anonymous || r.Status == http.StatusUnauthorized:
+	case r.Status >= http.StatusBadRequest || op.route.action.Resource == "sandboxes":
+		op.edge.audit.Secure(op.request.Context())
+	default:
 		op.edge.audit.Commit(op.request.Context())
 	}
 }

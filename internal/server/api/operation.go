@@ -40,6 +40,8 @@ type operation struct {
 	// project is the project that the request applies to.
 	project types.Project
 	err     error
+	// recorded means that the audit log has the request.
+	recorded bool
 }
 
 type operationKey struct{}
@@ -52,7 +54,8 @@ func operationOf(r *http.Request) *operation {
 var requestIDForm = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
 func (e *edge) newOperation(w http.ResponseWriter, r *http.Request, pattern string) *operation {
-	op := &operation{edge: e, w: &statusWriter{ResponseWriter: w}, pattern: pattern, route: e.routeOf(pattern), start: time.Now()}
+	op := &operation{edge: e, pattern: pattern, route: e.routeOf(pattern), start: time.Now()}
+	op.w = &statusWriter{ResponseWriter: w, op: op}
 	if op.id = r.Header.Get(httpio.RequestIDHeader); !requestIDForm.MatchString(op.id) {
 		op.id = newRequestID()
 	}
@@ -151,8 +154,12 @@ func (op *operation) name() string {
 // statusWriter records the response status.
 type statusWriter struct {
 	http.ResponseWriter
+	op     *operation
 	status int
 }
+
+// bufferedBytes is the size up to which net/http sends no response before the handler has returned.
+const bufferedBytes = 2048
 
 func (w *statusWriter) WriteHeader(status int) {
 	if w.status == 0 {
@@ -164,6 +171,9 @@ func (w *statusWriter) WriteHeader(status int) {
 func (w *statusWriter) Write(p []byte) (int, error) {
 	if w.status == 0 {
 		w.status = http.StatusOK
+	}
+	if len(p) > bufferedBytes && w.Header().Get("Content-Length") != "" {
+		w.op.record() // the client is about to have the whole response
 	}
 	return w.ResponseWriter.Write(p)
 }

@@ -55,9 +55,9 @@ type Log struct {
 	cfg   Config
 	queue queue
 	out   *forwarder
-	// commit is set while this server leads a replicated log. draining is held from a peek at the queue until the drop.
-	commit   atomic.Pointer[func(context.Context) error]
-	draining sync.Mutex
+	// replicator is set while this server leads a replicated log. draining is held from a peek at the queue until the drop.
+	replicator atomic.Pointer[Replicator]
+	draining   sync.Mutex
 
 	// mu guards the following fields and the files, and is held during writes.
 	mu sync.Mutex

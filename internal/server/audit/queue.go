@@ -1,7 +1,9 @@
 package audit
 
 import (
+	"crypto/rand"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
@@ -24,7 +26,9 @@ type queue struct {
 	filled chan struct{}
 
 	mu      sync.Mutex
-	records []Record
+	records []Pending
+	// issued is the ID of the last record that this queue has numbered.
+	issued ID
 	// lost counts the records dropped since the last line that reported a loss. lostAll is the total.
 	lost, lostAll int64
 	// unknown counts the anonymous requests since minute. last is the latest one without its own line.
@@ -33,7 +37,9 @@ type queue struct {
 	last    Record
 }
 
-func newQueue() queue { return queue{filled: make(chan struct{}, 1)} }
+func newQueue() queue {
+	return queue{filled: make(chan struct{}, 1), issued: ID{Origin: rand.Text()[:originLen]}}
+}
 
 func (q *queue) add(r Record) {
 	q.mu.Lock()
@@ -55,7 +61,24 @@ func (q *queue) put(r Record) {
 		q.lostAll++
 		return
 	}
-	q.records = append(q.records, r)
+	q.issued.Seq++
+	q.records = append(q.records, Pending{q.issued, r})
+	q.signal()
+}
+
+// adopt queues the records of another server. It returns false, and queues none, if they do not fit.
+func (q *queue) adopt(all []Pending) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.records)+len(all) > maxWaiting {
+		return false
+	}
+	q.records = append(q.records, all...)
+	q.signal()
+	return true
+}
+
+func (q *queue) signal() {
 	select {
 	case q.filled <- struct{}{}:
 	default:
@@ -84,11 +107,11 @@ func (q *queue) endMinute(now time.Time) {
 }
 
 // peek returns the oldest records. drop removes them once they are written.
-func (q *queue) peek(limit int) []Record {
+func (q *queue) peek(limit int) []Pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.lost > 0 && len(q.records) < maxWaiting {
-		q.records = append(q.records, Record{Time: time.Now().UTC(), Operation: severalRequests, Times: q.lost, Reason: "lost: the audit log was unwritable until the queue overflowed"})
+		q.put(Record{Time: time.Now().UTC(), Operation: severalRequests, Times: q.lost, Reason: "lost: the audit log was unwritable until the queue overflowed"})
 		q.lost = 0
 	}
 	n := min(limit, len(q.records))
@@ -101,6 +124,13 @@ func (q *queue) drop(n int) {
 	if q.records = q.records[n:]; len(q.records) == 0 {
 		q.records = nil // free the backing array
 	}
+}
+
+// discard removes the records that the log has already.
+func (q *queue) discard(logged Marks) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.records = slices.DeleteFunc(slices.Clone(q.records), func(p Pending) bool { return logged.cover(p.ID) }) // callers of peek may still read the old slice
 }
 
 func (q *queue) size() int {

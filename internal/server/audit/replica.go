@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
@@ -16,6 +18,8 @@ import (
 const (
 	// commitTimeout limits how long a request waits for its audit record to be replicated.
 	commitTimeout = 5 * time.Second
+	// maxMirrored is the number of queued records beyond which the log is too far behind to be bypassed.
+	maxMirrored = 64
 	// trySaveTimeout limits the periodic write of the head.
 	trySaveTimeout = 250 * time.Millisecond
 )
@@ -27,32 +31,63 @@ var ErrGap = errors.New("the audit log lacks earlier lines")
 type End struct {
 	Line int64  `json:"line"`
 	Hash string `json:"hash"`
+	// Marks identifies the records in the chain. Only the results of Chain have it.
+	Marks Marks `json:"marks,omitempty"`
 }
 
 // End returns the end of this server's copy.
 func (l *Log) End() End {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return End{l.at.line, l.at.hash}
+	return End{Line: l.at.line, Hash: l.at.hash}
 }
 
 // Queued returns a channel that receives a value when records may be queued.
 func (l *Log) Queued() <-chan struct{} { return l.queue.filled }
 
-// Lead sets the function that replicates and applies the queued records, until stop is called.
-func (l *Log) Lead(commit func(context.Context) error) (stop func()) {
-	l.commit.Store(&commit)
-	return func() { l.commit.CompareAndSwap(&commit, nil) }
+// Replicator protects the queued records of a leader against its failure.
+type Replicator interface {
+	// Flush returns once a majority of the servers has the queued records on disk, and this server's files have them.
+	Flush(ctx context.Context) error
+	// Mirror returns once a majority of the servers has the records, which are all queued ones, at least in memory.
+	Mirror(ctx context.Context, queued []Pending) error
 }
 
-// Commit waits until a majority of the servers has the queued records. It does nothing on a single server. After a failure the records stay
-// queued.
+// Lead sets the Replicator, until stop is called.
+func (l *Log) Lead(r Replicator) (stop func()) {
+	l.replicator.Store(&r)
+	return func() { l.replicator.CompareAndSwap(&r, nil) }
+}
+
+// Commit waits until a majority of the servers has the queued records on disk. It does nothing on a single server. After a failure the
+// records stay queued.
 func (l *Log) Commit(ctx context.Context) {
-	if commit := l.commit.Load(); commit != nil {
+	if r := l.replicator.Load(); r != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 		defer cancel()
-		_ = (*commit)(ctx)
+		_ = (*r).Flush(ctx)
 	}
+}
+
+// Secure is a faster Commit, which waits for no disk unless a standby fails. The queued records then survive the loss of a minority of the
+// servers.
+func (l *Log) Secure(ctx context.Context) {
+	r := l.replicator.Load()
+	if r == nil {
+		return
+	}
+	queued := l.queue.peek(maxMirrored + 1)
+	if len(queued) > maxMirrored || len(queued) > 0 && (*r).Mirror(context.WithoutCancel(ctx), queued) != nil {
+		l.Commit(ctx)
+	}
+}
+
+// Adopt queues records of another server. Chain skips those that the log has already. Errors: ErrExhausted.
+func (l *Log) Adopt(records []Pending) error {
+	if len(records) > 0 && !l.queue.adopt(records) {
+		return errdefs.Exhaustedf("the queue of the audit log is full")
+	}
+	return nil
 }
 
 // Chain calls publish with the lines of the oldest queued records, which continue after an end and have about limit bytes at most. There
@@ -61,16 +96,19 @@ func (l *Log) Chain(after End, limit int, publish func(lines []byte, end End) er
 	l.draining.Lock()
 	defer l.draining.Unlock()
 	var text []byte
-	at, n := position{after.Line, after.Hash}, 0
+	at, marks, n := position{after.Line, after.Hash}, slices.Clone(after.Marks), 0
 	for _, r := range l.queue.peek(maxBatch) {
-		if text, at, err = appendLine(text, at, r); err != nil {
+		if n++; marks.cover(r.ID) {
+			continue
+		}
+		if text, at, err = appendLine(text, at, r.Record); err != nil {
 			return false, err
 		}
-		if n++; len(text) >= limit {
+		if marks = marks.add(r.ID); len(text) >= limit {
 			break
 		}
 	}
-	if err := publish(text, End{at.line, at.hash}); err != nil || n == 0 {
+	if err := publish(text, End{at.line, at.hash, marks}); err != nil || n == 0 {
 		return false, err
 	}
 	l.queue.drop(n)
@@ -78,10 +116,12 @@ func (l *Log) Chain(after End, limit int, publish func(lines []byte, end End) er
 	return l.queue.size() > 0, nil
 }
 
-// HandOver calls send with the oldest queued records of a server that is not the leader. If send succeeds, it removes them from the queue.
-func (l *Log) HandOver(send func([]Record) error) error {
+// HandOver calls send with the oldest queued records of a server that is not the leader, except those that are logged. If send succeeds,
+// it removes them from the queue.
+func (l *Log) HandOver(logged Marks, send func([]Pending) error) error {
 	l.draining.Lock()
 	defer l.draining.Unlock()
+	l.queue.discard(logged)
 	records := l.queue.peek(maxBatch)
 	err := send(records)
 	if err == nil {

@@ -125,7 +125,7 @@ func (l *Log) write(ctx context.Context) error {
 		var err error
 		at := l.at
 		for _, r := range batch {
-			if text, at, err = appendLine(text, at, r); err != nil {
+			if text, at, err = appendLine(text, at, r.Record); err != nil {
 				return err
 			}
 		}

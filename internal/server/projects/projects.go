@@ -50,6 +50,7 @@ type Manager struct {
 	workshops workshops
 	// changing is held while a quota is stored, so that the stored and the enforced quota agree.
 	changing sync.Mutex
+	sampler  sampler
 }
 
 // workshops lists the workshop records of all projects.

@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/cputime"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -34,52 +38,71 @@ func (ps *Manager) Run(ctx context.Context) {
 	if ps.usage == nil {
 		return
 	}
-	var late types.UsageBatch
-	for since := time.Now(); ; {
-		timer := time.NewTimer(time.Until(since.Truncate(sampleInterval).Add(sampleInterval)))
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalWriteTimeout)
-			defer cancel()
-			_ = ps.usage.AddUsage(last, ps.readUsage(late, since)) // the database is shutting down too, and may be closed
-			return
+	ps.sampler.mu.Lock()
+	ps.sampler.since = time.Now()
+	ps.sampler.mu.Unlock()
+	for retry.Wait(ctx, time.Until(time.Now().Truncate(sampleInterval).Add(sampleInterval))) && ctx.Err() == nil {
+		if err := ps.FlushUsage(ctx); err != nil {
+			ps.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "project usage not stored; will retry", cluster.ErrAttr(err))
 		}
-		late = ps.storeUsage(ctx, late, since)
-		since = time.Now()
 	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalWriteTimeout)
+	defer cancel()
+	_ = ps.FlushUsage(last) // the database is shutting down too, and may be closed
 }
 
-// maxPending limits the entries that are buffered while writes fail.
-const maxPending = 100_000
+// maxPending limits the batches that are buffered while writes fail.
+const maxPending = 10_000
 
-// storeUsage stores the usage since a time together with earlier unwritten entries. It returns the entries that remain unwritten.
-func (ps *Manager) storeUsage(ctx context.Context, late types.UsageBatch, since time.Time) types.UsageBatch {
-	late = ps.readUsage(late, since)
-	if err := ps.usage.AddUsage(ctx, late); err != nil {
-		ps.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "project usage not stored; will retry", cluster.ErrAttr(err))
-		late.Usage = late.Usage[max(0, len(late.Usage)-maxPending):]
-		return late
-	}
-	return types.UsageBatch{}
+// sampler has the usage that is not stored yet. mu is held while it is written, so that the batches stay in order.
+type sampler struct {
+	mu sync.Mutex
+	// since is the start of the current sample.
+	since   time.Time
+	pending []types.UsageBatch
 }
 
-// readUsage appends the usage since a time to the unwritten entries.
-func (ps *Manager) readUsage(late types.UsageBatch, since time.Time) types.UsageBatch {
-	all := ps.cluster.Quotas.Read()
-	worked, runs := ps.cluster.CPUTime.Read(time.Now())
-	for i := range all {
-		all[i].Worked = worked[all[i].Project].Seconds()
-		delete(worked, all[i].Project)
+// FlushUsage stores the usage up to now. After an error, the next call stores the rest.
+func (ps *Manager) FlushUsage(ctx context.Context) error {
+	s := &ps.sampler
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.since.IsZero() {
+		return nil // Run has not started
 	}
-	for p, used := range worked { // projects whose guests have all exited
-		all = append(all, types.Usage{Project: p, Worked: used.Seconds()})
+	now := time.Now()
+	s.pending = append(s.pending, batches(ps.cluster.Quotas.Read(), ps.cluster.CPUTime.Read(now), s.since.UTC())...)
+	s.pending, s.since = s.pending[max(0, len(s.pending)-maxPending):], now
+	for ; len(s.pending) > 0; s.pending = s.pending[1:] {
+		if err := ps.usage.AddUsage(ctx, s.pending[0]); err != nil {
+			return fmt.Errorf("store usage: %w", err)
+		}
 	}
-	for i := range all {
-		all[i].Since = since.UTC()
+	return nil
+}
+
+// batches divides a sample into batches. Each has the CPU time of exactly its own runs, so a crash between two counts nothing twice.
+func batches(reserved []types.Usage, changes []cputime.Change, since time.Time) (out []types.UsageBatch) {
+	const size = types.MaxUsageItems / 2
+	for len(reserved)+len(changes) > 0 {
+		n, m := min(len(reserved), size), min(len(changes), size)
+		b := types.UsageBatch{Usage: slices.Clone(reserved[:n])}
+		for _, c := range changes[:m] {
+			if b.Runs = append(b.Runs, c.Run); c.Added == 0 {
+				continue
+			}
+			i := slices.IndexFunc(b.Usage, func(u types.Usage) bool { return u.Project == c.Project })
+			if i < 0 {
+				i, b.Usage = len(b.Usage), append(b.Usage, types.Usage{Project: c.Project})
+			}
+			b.Usage[i].Worked += c.Added.Seconds()
+		}
+		for i := range b.Usage {
+			b.Usage[i].Since = since
+		}
+		out, reserved, changes = append(out, b), reserved[n:], changes[m:]
 	}
-	return types.UsageBatch{Usage: append(late.Usage, all...), Runs: append(late.Runs, runs...)}
+	return out
 }
 
 // Usage returns the usage of the projects in the request's scope, for each span that starts in [since, until). Zero times mean the last 30

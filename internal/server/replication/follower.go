@@ -52,6 +52,8 @@ type Follower struct {
 	mu sync.Mutex
 	// stored is the history's position. applied is the position up to which the audit log is complete too.
 	stored, applied int64
+	// logged identifies the audit records in the applied entries.
+	logged audit.Marks
 	// rounds counts the calls of CatchUp that have started. err is the result of the one with the number failed.
 	rounds, failed int64
 	err            error
@@ -137,7 +139,7 @@ func (f *Follower) applyPage(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	f.read = page[len(page)-1].Position
-	f.update(func() { f.stored, f.applied = max(f.stored, f.read), f.read })
+	f.update(func() { f.stored, f.applied, f.logged = max(f.stored, f.read), f.read, end.Marks })
 	return len(page), nil
 }
 
@@ -186,4 +188,11 @@ func (f *Follower) Durable(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	return applied, nil
+}
+
+// Logged identifies the audit records in the applied entries.
+func (f *Follower) Logged() audit.Marks {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.logged
 }

@@ -20,12 +20,12 @@ import (
 const (
 	// partBytes is the size at which the events, or the audit lines, of an entry are complete. Both may exceed it by one request.
 	partBytes = store.MaxLogEntry / 6
-	// maxUsageItems limits the samples and the runs in one request, to about partBytes.
-	maxUsageItems = 500
 	// maxQueued limits the waiting requests. Further callers block.
 	maxQueued = 4096
 	// maxRetained is the size of the log beyond which entries are trimmed although a minority of the servers has not applied them.
 	maxRetained = 64 << 20
+	// auditDelay is how long queued audit records wait for others if no caller waits for them. It saves commits.
+	auditDelay = 20 * time.Millisecond
 	// auditRetry is the delay after the queued audit records could not be committed.
 	auditRetry = time.Second
 )
@@ -112,15 +112,9 @@ func (w *Writer) Append(ctx context.Context, events []history.Event) error {
 	return w.submit(ctx, all...)
 }
 
-// AddUsage is Append for usage. A batch with more than 500 samples or runs is not atomic.
+// AddUsage is Append for usage. A batch of at most types.MaxUsageItems samples and runs fills about partBytes.
 func (w *Writer) AddUsage(ctx context.Context, batch types.UsageBatch) error {
-	var all []*request
-	for usage, runs := batch.Usage, batch.Runs; len(usage)+len(runs) > 0; {
-		n, m := min(len(usage), maxUsageItems), min(len(runs), maxUsageItems)
-		all = append(all, &request{usage: types.UsageBatch{Usage: usage[:n], Runs: runs[:m]}, size: partBytes})
-		usage, runs = usage[n:], runs[m:]
-	}
-	return w.submit(ctx, all...)
+	return w.submit(ctx, &request{usage: batch, size: partBytes})
 }
 
 // Flush is Append for the queued audit records.
@@ -155,17 +149,21 @@ func (w *Writer) submit(ctx context.Context, all ...*request) error {
 
 // Run commits the requests and the queued audit records until ctx is done.
 func (w *Writer) Run(ctx context.Context) {
-	log := w.follower.cfg.Audit
 	defer close(w.stopped)
-	defer log.Lead(w.Flush)()
 	var again <-chan time.Time
 	for batch := []*request(nil); ; batch = nil {
+		queued := w.follower.cfg.Audit.Queued()
+		if again != nil {
+			queued = nil
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case r := <-w.requests:
 			batch = append(batch, r)
-		case <-log.Queued():
+		case <-queued:
+			again = time.After(auditDelay)
+			continue
 		case <-again:
 		}
 		batch = w.gather(batch)

@@ -29,7 +29,7 @@ const (
 // Remove removes a server and its node from the cluster. Errors: ErrNotFound; ErrConflict if it is the leader, if the cluster would lose its
 // quorum, or if its node has data and force is not set.
 func (m *Manager) Remove(ctx context.Context, idOrName string, force bool) error {
-	if _, err := m.List(ctx); err != nil {
+	if _, err := m.list(ctx); err != nil {
 		return err
 	}
 	m.admitting.Lock()
@@ -48,7 +48,7 @@ func (m *Manager) Remove(ctx context.Context, idOrName string, force bool) error
 // listSettled returns the servers. At the start of a term, it first gives them time to send a heartbeat.
 func (m *Manager) listSettled(ctx context.Context) ([]Status, error) {
 	for {
-		all, err := m.List(ctx)
+		all, err := m.list(ctx)
 		unheard := slices.ContainsFunc(all.Servers, func(s Status) bool { return s.LastSeenAt.IsZero() })
 		if err != nil || !unheard || time.Since(m.cfg.Cluster.Started) > heartbeatTimeout || !retry.Wait(ctx, heartbeatInterval/10) {
 			return all.Servers, err
@@ -115,6 +115,8 @@ func (m *Manager) Run(ctx context.Context) {
 	if l == nil {
 		return
 	}
+	copies := &mirror{Writer: l.Writer, peers: l.Standby.cfg.Peers}
+	defer l.Standby.cfg.Audit.Lead(copies)()
 	self := m.cfg.Self()
 	m.emit(ctx, "leader_elected", &self, "is the leader in term "+l.Term.String())
 	defer func() {
@@ -126,7 +128,7 @@ func (m *Manager) Run(ctx context.Context) {
 	}()
 	inherit, tick := time.After(InheritAfter), time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
-	for w := (watcher{Manager: m, states: make(map[string]State), strays: make(map[uint64]time.Time)}); ; {
+	for w := (watcher{Manager: m, mirror: copies, states: make(map[string]State), strays: make(map[uint64]time.Time)}); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -146,6 +148,8 @@ func (m *Manager) Run(ctx context.Context) {
 // watcher is the state of Run.
 type watcher struct {
 	*Manager
+
+	mirror *mirror
 	// states are the last announced states. strays has the time at which each unstarted etcd member was first seen.
 	states    map[string]State
 	strays    map[uint64]time.Time
@@ -154,10 +158,11 @@ type watcher struct {
 
 func (w *watcher) check(ctx context.Context, now time.Time) error {
 	w.cfg.Leader.Standby.images.Want(w.wantedImages(), false)
-	all, err := w.List(ctx)
+	all, err := w.list(ctx)
 	if err != nil {
 		return err
 	}
+	w.mirror.choose(all.Servers)
 	errs := []error{w.announce(ctx, all.Servers)}
 	if now.Sub(w.trimmedAt) > trimInterval {
 		w.trimmedAt = now

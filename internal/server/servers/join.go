@@ -56,7 +56,7 @@ func (m *Manager) join(ctx context.Context, req *clusterv1.JoinServerRequest) (*
 	}
 	m.admitting.Lock()
 	defer m.admitting.Unlock()
-	all, err := m.List(ctx)
+	all, err := m.list(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package servers
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"slices"
 	"time"
@@ -11,13 +12,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/audit"
 )
 
-// The paths of the requests between servers. Every server serves images, and the leader serves the others.
+// The paths of the requests between servers. Every server serves the exported ones, and the leader serves the others.
 const (
 	heartbeatPath = "/heartbeat"
 	copyPath      = "/copy"
 	feedPath      = "/feed"
 	// ImagePath is followed by a digest.
 	ImagePath = "/images/"
+	// MirrorPath receives audit records that are not committed yet.
+	MirrorPath = "/mirror"
 )
 
 const (
@@ -37,8 +40,8 @@ type heartbeat struct {
 	// Failed are those that it could not fetch or store.
 	Failed        []string `json:"failed,omitempty"`
 	MissingImages int      `json:"missing_images,omitempty"`
-	// Audit has the records that it could not commit before its term ended.
-	Audit []audit.Record `json:"audit,omitempty"`
+	// Audit has the records that may not be in the log: its own from an earlier term, and mirrored ones.
+	Audit []audit.Pending `json:"audit,omitempty"`
 }
 
 type heartbeatResponse struct {
@@ -79,9 +82,6 @@ func (m *Manager) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	l := m.cfg.Leader
-	for _, record := range next.Audit {
-		l.Standby.cfg.Audit.Add(record)
-	}
 	ready := next.Applied > 0 && l.Writer.Position()-next.Applied <= maxReadyLag && next.MissingImages == 0
 	m.mu.Lock()
 	if last := m.reports[next.ID]; ready {
@@ -89,11 +89,18 @@ func (m *Manager) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 			next.readySince = next.at
 		}
 	}
+	records := next.Audit
 	next.Audit = nil
 	m.reports[next.ID] = next
 	close(m.changed)
 	m.changed = make(chan struct{})
 	m.mu.Unlock()
+	if len(records) > 0 { // the standby deletes its copies after the response
+		if err := errors.Join(l.Standby.cfg.Audit.Adopt(records), l.Writer.Flush(r.Context())); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+	}
 	_ = json.NewEncoder(w).Encode(heartbeatResponse{Images: m.wantedImages()}) // the standby retries
 }
 

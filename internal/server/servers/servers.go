@@ -120,6 +120,15 @@ type Overview struct {
 
 // List returns the servers. Errors: ErrUnsupported on a node.
 func (m *Manager) List(ctx context.Context) (Overview, error) {
+	all, err := m.list(ctx)
+	if err == nil && m.cfg.Leader != nil {
+		all.Warnings = append(all.Warnings, m.outdatedNodes(time.Now())...)
+	}
+	return all, err
+}
+
+// list is List without the warnings about nodes, whose cost grows with the cluster.
+func (m *Manager) list(ctx context.Context) (Overview, error) {
 	if m == nil {
 		return Overview{}, errdefs.Unsupportedf("this host is not a server: send the request to a server")
 	}

@@ -146,7 +146,7 @@ func (s *Standby) sendHeartbeat(ctx context.Context, leader string) error {
 	in := s.images.Inventory()
 	beat.Images, beat.Failed, beat.MissingImages = in.Present, in.Failed, in.Missing
 	var resp heartbeatResponse
-	err := s.cfg.Audit.HandOver(func(records []audit.Record) error {
+	err := s.cfg.Audit.HandOver(s.follower.Logged(), func(records []audit.Pending) error {
 		beat.Audit = records
 		text, err := json.Marshal(beat)
 		if err != nil {
