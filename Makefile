@@ -107,9 +107,9 @@ vms-random: ## run random VM operations for TIME and check them against a model;
 machines:
 	@$(SUDO) test/script/install-deps machines
 
-chaos: build ## inject random faults into a cluster for CHAOS_TIME and check its invariants; CHAOS_SEED repeats a run (root)
-	$(SUDO) env REQUIRE_HOSTS=1 CHAOS_TIME=$(CHAOS_TIME) CHAOS_SEED=$(CHAOS_SEED) CHAOS_LOG=$(CHAOS_LOG) \
-		go test -count=1 -v -timeout 2h ./test/chaos
+chaos: build ## inject random faults into a cluster for CHAOS_TIME and check its invariants; CHAOS_SERVERS=3 uses three servers; CHAOS_SEED repeats a run (root)
+	$(SUDO) env REQUIRE_HOSTS=1 CHAOS_TIME=$(CHAOS_TIME) CHAOS_SERVERS=$(CHAOS_SERVERS) CHAOS_SEED=$(CHAOS_SEED) CHAOS_LOG=$(CHAOS_LOG) \
+		go test -count=1 -v -timeout 2h -run '^TestChaos$$' ./test/chaos
 
 load: build ## benchmark the hot paths (root)
 	$(SUDO) go test -run '^$$' -bench . -benchtime 2s ./test/load/... ./internal/proxy/... ./internal/node/journal/... ./internal/server/scheduler/...

@@ -24,18 +24,29 @@ func setting[T any](t *testing.T, name string, usual T, parse func(string) (T, e
 	return v
 }
 
-// TestChaos injects faults into a cluster for CHAOS_TIME. CHAOS_SEED repeats the plan of a run. CHAOS_LOG names a file for the timeline.
-func TestChaos(t *testing.T) {
+// TestChaos injects faults into a cluster with CHAOS_SERVERS servers, by default one.
+func TestChaos(t *testing.T) { runChaos(t, setting(t, "CHAOS_SERVERS", 1, strconv.Atoi)) }
+
+func TestChaosWithThreeServers(t *testing.T) { runChaos(t, 3) }
+
+// runChaos injects faults for CHAOS_TIME. CHAOS_SEED repeats the plan of a run. CHAOS_LOG names a file for the timeline.
+func runChaos(t *testing.T, servers int) {
+	t.Helper()
 	seed := harness.Seed(t, "CHAOS_SEED")
-	setup := Setup{
-		Total: setting(t, "CHAOS_TIME", time.Minute, time.ParseDuration), Nodes: 3, Slots: 12, Clock: canSkew,
+	setup := Setup{Total: setting(t, "CHAOS_TIME", time.Minute, time.ParseDuration), Nodes: 3, Servers: servers, Slots: 12, Clock: canSkew}
+	if servers > 1 {
+		setup.Nodes = 1
 	}
 	t.Logf("CHAOS_TIME=%s", setup.Total)
 	const poolMax = 2
-	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, Disk: "2G", Flags: []string{
+	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, AllInOne: servers > 1, Disk: "2G", Flags: []string{
 		"--node-heartbeat", "500ms", "--node-down-after", "3s", "--pool-min", "1", "--pool-max", strconv.Itoa(poolMax),
 		"--reserved-disk", "64MiB", "--sandbox-disk", "256MiB",
 	}})
+	for i := 1; i < servers; i++ {
+		c.AddServer(ServerName(i))
+	}
+	c.Leader()
 	r := NewRun(t, c, poolMax)
 	r.Do(Make(seed, setup))
 	if name := setting(t, "CHAOS_LOG", "", func(s string) (string, error) { return s, nil }); name != "" {

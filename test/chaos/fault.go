@@ -32,8 +32,8 @@ func steps(faults []Fault) []step {
 }
 
 // machine returns the host with the given name, or nil.
-func machine(c *harness.Cluster, name string) *harness.Machine {
-	for _, m := range slices.Concat(c.Nodes, c.Proxies, []*harness.Machine{c.Server}) {
+func (r *Run) machine(name string) *harness.Machine {
+	for _, m := range r.hosts {
 		if m.Name == name {
 			return m
 		}
@@ -43,8 +43,8 @@ func machine(c *harness.Cluster, name string) *harness.Machine {
 
 // take starts or ends a fault. If the target's daemon is starting, it waits for that first.
 func (r *Run) take(ctx context.Context, s step) error {
-	m, peer := machine(r.cluster, s.fault.Target), machine(r.cluster, s.fault.Peer)
-	if started := r.starting[s.fault.Target]; started != nil && s.fault.Kind != Drain {
+	m, peer := r.machine(s.fault.Target), r.machine(s.fault.Peer)
+	if started := r.starting[s.fault.Target]; started != nil && !s.fault.Kind.planned() {
 		<-started
 	}
 	switch s.fault.Kind {
@@ -64,6 +64,10 @@ func (r *Run) take(ctx context.Context, s step) error {
 		return pick(s.begin, m.Fill, m.Free)()
 	case Drain:
 		r.calls.Go(func() { r.drain(ctx, s) })
+	case StepDown:
+		if s.begin {
+			r.calls.Go(func() { r.stepDown(ctx, s.fault) })
+		}
 	case Clock:
 		return r.setClock(m, pick(s.begin, s.fault.Step, 0))
 	}
@@ -158,7 +162,7 @@ func (r *Run) setClock(m *harness.Machine, by time.Duration) error {
 func (r *Run) started(m *harness.Machine, pid int) {
 	r.mu.Lock()
 	by := r.skews[m.Name]
-	if m == r.cluster.Server {
+	if slices.Contains(r.cluster.Servers, m) {
 		r.serverSince = time.Now()
 	}
 	r.mu.Unlock()

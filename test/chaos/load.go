@@ -46,10 +46,8 @@ type user struct {
 	memory int64
 }
 
-func newUser(c *harness.Cluster, memory int64) *user {
-	u := &user{api: c.Client(), proxy: c.Proxies[0], memory: memory}
-	u.http = u.proxy.HTTP()
-	return u
+func newUser(api *client.Client, proxy *harness.Machine, memory int64) *user {
+	return &user{api: api, proxy: proxy, http: proxy.HTTP(), memory: memory}
 }
 
 func (u *user) close() {

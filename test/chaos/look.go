@@ -191,7 +191,7 @@ func still(all map[string]map[string][]int, begun map[int]instant) map[string]ma
 // twice returns a violation for each sandbox that runs in two places at once. A scan of /proc is not atomic, so it checks each process
 // again afterwards. A migrating sandbox has a process on both nodes, which is frozen while that node's record is in the migrating state.
 func (r *Run) twice(ctx context.Context) []Violation {
-	seen := sentries(r.cluster.Nodes)
+	seen := sentries(r.nodes)
 	begun := make(map[int]instant)
 	for _, boxes := range seen {
 		for _, pids := range boxes {
@@ -205,7 +205,7 @@ func (r *Run) twice(ctx context.Context) []Violation {
 	if len(Twice(still(seen, begun))) == 0 {
 		return nil
 	}
-	for _, m := range r.cluster.Nodes {
+	for _, m := range r.nodes {
 		records, err := readJournal(ctx, m, r.scratch)
 		if err != nil {
 			return nil // the journal is busy; the next check retries

@@ -33,9 +33,14 @@ const (
 	Fill Kind = "fill"
 	// Drain moves the node's sandboxes to other nodes. It is not a failure, but is scheduled like one.
 	Drain Kind = "drain"
+	// StepDown makes the target the leader. It is not a failure either.
+	StepDown Kind = "step-down"
 	// Clock shifts the daemon's wall clock by Step. It can overlap with other faults on the same host.
 	Clock Kind = "clock"
 )
+
+// planned reports whether a kind is an administrator's request, which can overlap with any fault.
+func (k Kind) planned() bool { return k == Drain || k == StepDown }
 
 // Fault is one injected failure. It starts At after the start of its round and lasts For.
 type Fault struct {
@@ -84,8 +89,9 @@ type Round struct {
 type Setup struct {
 	// Total is the duration of fault injection. It is divided into rounds of ActiveTime.
 	Total time.Duration
-	Nodes int
-	Slots int
+	// Nodes counts the hosts that run only a node. If there are several Servers, each of them runs a node too.
+	Nodes, Servers int
+	Slots          int
 	// Clock adds clock faults. It does not affect the rest of the plan.
 	Clock bool
 }
@@ -124,6 +130,18 @@ func deck() []card {
 		{Deaf, "server", "node"},
 		{Fill, "node", ""},
 		{Fill, "server", ""},
+	}
+}
+
+// serverCards are the additional cards for several servers.
+func serverCards() []card {
+	return []card{
+		{Kill, "server", ""},
+		{Power, "server", ""},
+		{Freeze, "server", ""},
+		{Isolate, "server", ""},
+		{Cut, "server", "server"},
+		{Deaf, "server", "server"},
 	}
 }
 
@@ -176,7 +194,7 @@ func (p *planner) steps() []Fault {
 			p.clocks = []string{"node", "node", "server", "server", "proxy"}
 			rng.Shuffle(len(p.clocks), func(i, j int) { p.clocks[i], p.clocks[j] = p.clocks[j], p.clocks[i] })
 		}
-		f.Target = machineOf(rng, p.clocks[0], p.setup.Nodes)
+		f.Target = p.setup.machineOf(rng, p.clocks[0])
 		p.clocks = p.clocks[1:]
 		f.Step = between(rng, 5*time.Second, time.Minute)
 		if rng.IntN(4) == 0 {
@@ -212,18 +230,31 @@ func (p *planner) faults() []Fault {
 	for at := p.between(time.Second, 6*time.Second); at < ActiveTime-6*time.Second; at += p.between(7*time.Second, 14*time.Second) {
 		out = append(out, Fault{At: at, For: p.between(2*time.Second, 6*time.Second), Kind: Drain, Target: p.machine("node", "")})
 	}
+	if p.setup.Servers > 1 {
+		out = append(out, Fault{At: p.between(0, ActiveTime-time.Second), For: time.Second, Kind: StepDown, Target: p.machine("server", "")})
+	}
 	return inOrder(out)
+}
+
+// refill starts a new, shuffled deck.
+func (p *planner) refill() {
+	if p.rest = deck(); p.setup.Servers > 1 {
+		p.rest = append(p.rest, serverCards()...)
+	}
+	p.rng.Shuffle(len(p.rest), func(i, j int) { p.rest[i], p.rest[j] = p.rest[j], p.rest[i] })
 }
 
 // deal draws the next card whose hosts have no other fault at that time.
 func (p *planner) deal(at, length time.Duration) Fault {
 	for {
 		if len(p.rest) == 0 {
-			p.rest = deck()
-			p.rng.Shuffle(len(p.rest), func(i, j int) { p.rest[i], p.rest[j] = p.rest[j], p.rest[i] })
+			p.refill()
 		}
 		for i, c := range p.rest {
 			f := Fault{At: at, For: length, Kind: c.kind, Target: p.machine(c.target, "")}
+			if c.peer == "node" && c.target == c.peer && p.setup.Nodes == 1 {
+				c.peer = "server"
+			}
 			if c.peer != "" {
 				f.Peer = p.machine(c.peer, f.Target)
 			}
@@ -245,20 +276,30 @@ func (p *planner) deal(at, length time.Duration) Fault {
 // machine returns the name of a random host with the role. It never returns other.
 func (p *planner) machine(role, other string) string {
 	for {
-		if name := machineOf(p.rng, role, p.setup.Nodes); name != other {
+		if name := p.setup.machineOf(p.rng, role); name != other {
 			return name
 		}
 	}
 }
 
-func machineOf(rng *rand.Rand, role string, nodes int) string {
-	switch role {
-	case "server":
-		return role
-	case "proxy":
+func (s Setup) machineOf(rng *rand.Rand, role string) string {
+	switch {
+	case role == "proxy":
 		return "proxy1"
+	case role == "server" && s.Servers > 1:
+		return ServerName(rng.IntN(s.Servers))
+	case role == "server":
+		return ServerName(0)
 	}
-	return nodeName(rng.IntN(nodes))
+	return nodeName(rng.IntN(s.Nodes))
+}
+
+// ServerName returns the name of the server with an index.
+func ServerName(i int) string {
+	if i == 0 {
+		return "server"
+	}
+	return "server" + strconv.Itoa(i+1)
 }
 
 func nodeName(i int) string { return "node" + strconv.Itoa(i+1) }

@@ -34,6 +34,10 @@ const (
 type Run struct {
 	tb      testing.TB
 	cluster *harness.Cluster
+	// hosts are all hosts, and nodes those that run a node. Several servers are nodes too.
+	hosts, nodes []*harness.Machine
+	// servers is nil if the cluster has a single server.
+	servers *servers
 	user    *user
 	ledger  *Ledger
 	scratch string
@@ -48,7 +52,7 @@ type Run struct {
 	mu sync.Mutex
 	// skews maps each host name to its daemon's clock offset.
 	skews map[string]time.Duration
-	// serverSince is the time of the server's last start.
+	// serverSince is the time of the server's last start, or of the last election.
 	serverSince time.Time
 	round       int
 	events      []event
@@ -65,7 +69,13 @@ func NewRun(tb testing.TB, c *harness.Cluster, spare int) *Run {
 		capacity: map[string]types.Resources{}, spare: spare, counts: map[string]int{}, starting: map[string]chan struct{}{},
 		skews: map[string]time.Duration{}, serverSince: time.Now(),
 	}
-	nodes, err := c.Client().ListNodes(tb.Context())
+	r.hosts, r.nodes = slices.Concat(c.Nodes, c.Proxies, c.Servers), c.Nodes
+	api := c.Client()
+	if len(c.Servers) > 1 {
+		r.nodes, r.servers = slices.Concat(c.Nodes, c.Servers), newServers(c)
+		api = r.servers.api
+	}
+	nodes, err := api.ListNodes(tb.Context())
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -77,8 +87,8 @@ func NewRun(tb testing.TB, c *harness.Cluster, spare int) *Run {
 			least = share
 		}
 	}
-	r.user = newUser(c, least)
-	for _, m := range slices.Concat(c.Nodes, c.Proxies, []*harness.Machine{c.Server}) {
+	r.user = newUser(api, c.Proxies[0], least)
+	for _, m := range r.hosts {
 		m.Started = func(pid int) { r.started(m, pid) }
 	}
 	tb.Cleanup(r.user.close)
@@ -107,7 +117,7 @@ func (r *Run) Do(rounds []Round) {
 // history counts the server's events by type.
 func (r *Run) history() string {
 	var out []string
-	for _, kind := range []string{"node_suspect", "node_down", "lost", "found", "moved", "recovered", "kill_wanted"} {
+	for _, kind := range []string{"node_suspect", "node_down", "lost", "found", "moved", "recovered", "kill_wanted", "leader_elected"} {
 		events, err := r.user.api.ListEvents(r.tb.Context(), client.ListEventsOptions{Type: kind, Limit: 1000})
 		if err != nil {
 			return err.Error()
@@ -156,6 +166,9 @@ func (r *Run) active(round Round) {
 		slots.Go(func() { r.use(ctx, began, ops) })
 	}
 	watch.Go(func() { r.watch(ctx) })
+	if r.servers != nil {
+		slots.Go(func() { r.servers.record(ctx, r.round, began.Add(ActiveTime)) })
+	}
 	for _, s := range steps(round.Faults) {
 		pause(ctx, time.Until(began.Add(s.at)))
 		err := r.take(ctx, s)
@@ -209,9 +222,12 @@ func (r *Run) use(ctx context.Context, began time.Time, ops []Operation) {
 func (r *Run) watch(ctx context.Context) {
 	for last := time.Now(); pause(ctx, lookEvery); {
 		found := r.twice(ctx)
+		if r.servers != nil {
+			found = append(found, r.servers.checkTerms(r.hosts)...)
+		}
 		if time.Since(last) >= sumEvery {
 			last = time.Now()
-			for _, m := range r.cluster.Nodes {
+			for _, m := range r.nodes {
 				records, err := readJournal(ctx, m, r.scratch)
 				if err != nil {
 					continue // the journal is busy; the next check retries
@@ -236,6 +252,7 @@ func (r *Run) settle() bool {
 		v, found := r.check(ctx)
 		if len(found) == 0 {
 			r.resolve(ctx, v)
+			r.checkHistories(ctx)
 			break
 		}
 		if time.Since(began) > settleIn-settleIn/10 || !pause(ctx, 250*time.Millisecond) {
@@ -254,6 +271,9 @@ func (r *Run) check(ctx context.Context) (*View, []Violation) {
 	if found := r.crashed(); len(found) > 0 {
 		return nil, found
 	}
+	if found := r.checkServers(ctx); len(found) > 0 {
+		return nil, found
+	}
 	v, err := r.look(ctx)
 	if err != nil {
 		return nil, []Violation{{Rule: "stuck", Text: err.Error()}}
@@ -270,7 +290,7 @@ func (r *Run) check(ctx context.Context) (*View, []Violation) {
 // crashed returns a violation for each daemon that exited unexpectedly.
 func (r *Run) crashed() []Violation {
 	var out []Violation
-	for _, m := range slices.Concat(r.cluster.Nodes, r.cluster.Proxies, []*harness.Machine{r.cluster.Server}) {
+	for _, m := range r.hosts {
 		if _, ok := alive(m.PID()); !ok { // all were started
 			out = append(out, Violation{Rule: "crash", Machine: m.Name, Text: "the daemon exited unexpectedly: " + tail(m.Log())})
 		}
@@ -288,8 +308,8 @@ func (r *Run) look(ctx context.Context) (*View, error) {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
 	v.Up = time.Since(r.serverSince)
-	all := sentries(r.cluster.Nodes)
-	for _, m := range r.cluster.Nodes {
+	all := sentries(r.nodes)
+	for _, m := range r.nodes {
 		mv := MachineView{
 			Name: m.Name, NodeID: r.ids[m.Name], Capacity: r.capacity[m.Name], Sentries: all[m.Name], Groups: groups(r.ids[m.Name]),
 			Links: links(r.tb.Context(), m, r.ids[m.Name]), Spare: r.spare, Checkpoints: checkpoints(m),
@@ -403,7 +423,7 @@ func (r *Run) finish() {
 func (r *Run) emptied() {
 	for began := time.Now(); ; {
 		var left []string
-		for _, m := range r.cluster.Nodes {
+		for _, m := range r.nodes {
 			for name := range checkpoints(m) {
 				if !strings.HasPrefix(name, partialPrefix) {
 					left = append(left, m.Name+" "+name)
@@ -419,72 +439,4 @@ func (r *Run) emptied() {
 			return
 		}
 	}
-}
-
-// tell fails the test with the recorded violations and related diagnostics. It returns true if there were none.
-func (r *Run) tell() bool {
-	r.mu.Lock()
-	found := r.found
-	r.found = nil
-	events := slices.Clone(r.events)
-	r.mu.Unlock()
-	for _, v := range found {
-		r.tb.Errorf("round %d: %+v", r.round, v)
-	}
-	if len(found) == 0 {
-		return true
-	}
-	for _, e := range events {
-		if e.Round == r.round && (e.Fault != nil || e.What == "settled" || slices.ContainsFunc(found, func(v Violation) bool { return v.ID == e.ID && v.ID != "" })) {
-			r.tb.Log(e)
-		}
-	}
-	told := map[string]bool{}
-	for _, v := range found {
-		if v.ID != "" && !told[v.ID] && len(told) < 3 {
-			told[v.ID] = true
-			r.evidence(v.ID)
-		}
-	}
-	return false
-}
-
-// evidence logs all records, processes and log lines of a sandbox.
-func (r *Run) evidence(id string) {
-	ctx := r.tb.Context()
-	s, err := r.user.api.GetSandbox(ctx, id)
-	r.tb.Logf("the server's record of %s: %+v, %v", id, s, err)
-	all := sentries(r.cluster.Nodes)
-	for _, m := range r.cluster.Nodes {
-		records, err := readJournal(ctx, m, r.scratch)
-		if err != nil {
-			r.tb.Log(err)
-		}
-		for i := range records {
-			if string(records[i].ID) == id {
-				r.tb.Logf("%s has %+v", m.Name, records[i])
-			}
-		}
-		if pids := all[m.Name][id]; len(pids) > 0 {
-			r.tb.Logf("%s has processes %v", m.Name, pids)
-		}
-	}
-	const most = 60
-	for _, m := range slices.Concat(r.cluster.Nodes, r.cluster.Proxies, []*harness.Machine{r.cluster.Server}) {
-		for _, line := range m.LogLines(id, most) {
-			r.tb.Logf("%s: %s", m.Name, line)
-		}
-	}
-}
-
-// WriteEvents writes the whole timeline, one JSON object per line.
-func (r *Run) WriteEvents(write func(string) error) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, e := range r.events {
-		if err := write(e.String() + "\n"); err != nil {
-			return err
-		}
-	}
-	return nil
 }

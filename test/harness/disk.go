@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -92,4 +93,23 @@ func (m *Machine) Free() error {
 		return fmt.Errorf("free the disk of %s: %w", m.Name, err)
 	}
 	return nil
+}
+
+// StallDisk blocks every write to the host's disk until resume is called. The host must have its own disk.
+func (m *Machine) StallDisk() (resume func()) {
+	tb := m.lab.tb
+	tb.Helper()
+	if err := command("mountpoint", m.DataDir()); err != nil {
+		tb.Fatal(err)
+	}
+	resume = sync.OnceFunc(func() {
+		if err := command("fsfreeze", "--unfreeze", m.DataDir()); err != nil {
+			tb.Error(err)
+		}
+	})
+	tb.Cleanup(resume)
+	if err := command("fsfreeze", "--freeze", m.DataDir()); err != nil {
+		tb.Fatal(err)
+	}
+	return resume
 }

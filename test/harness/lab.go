@@ -329,3 +329,13 @@ func removeLeftovers(tb testing.TB) {
 		}
 	}
 }
+
+// Readdress gives a host a new address. Its daemon must not be running.
+func (l *Lab) Readdress(m *Machine) {
+	l.tb.Helper()
+	l.ip("-n", l.prefix+m.Name, "addr", "del", m.Addr.String()+"/24", "dev", "eth0")
+	m.Addr = netip.AddrFrom4([4]byte{10, 99, 0, l.next})
+	l.next++
+	l.ip("-n", l.prefix+m.Name, "addr", "add", m.Addr.String()+"/24", "dev", "eth0")
+	l.ip("-n", l.prefix+m.Name, "route", "replace", "default", "via", "10.99.0.1")
+}

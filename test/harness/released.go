@@ -9,11 +9,20 @@ import (
 	"testing"
 )
 
-// released is the commit of the oldest release whose data directories are still supported.
-const released = "4987de9"
+// The commits of the releases.
+const (
+	Release01 = "4987de9"
+	Release02 = "3c3d1a0c"
+)
 
-// Released returns the binary of the oldest supported release. The first call on a host builds it from the git history and caches it.
+// Released returns the binary of the oldest supported release.
 func Released(tb testing.TB) string {
+	tb.Helper()
+	return Release(tb, Release01)
+}
+
+// Release returns the binary of a released commit. The first call on a host builds it from the git history and caches it.
+func Release(tb testing.TB, released string) string {
 	tb.Helper()
 	defer Lock(tb, "released")()
 	program := filepath.Join(cacheDir(tb), "released", released, "cloister")

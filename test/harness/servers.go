@@ -3,7 +3,16 @@ package harness
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
+	"sync/atomic"
 
 	"github.com/cloister-dev/cloister/client"
 )
@@ -53,3 +62,47 @@ func (c *Cluster) Others(except *Machine) []*Machine {
 
 // Flags returns the flags that every daemon of the cluster gets.
 func (c *Cluster) Flags() []string { return slices.Clone(c.flags) }
+
+// Balancer starts a load balancer on loopback and returns its URL. It sends each request to the next server that accepts a connection, and
+// never sends a request twice.
+func (c *Cluster) Balancer() string {
+	var turn atomic.Int64
+	servers := slices.Clone(c.Servers)
+	dial := func(ctx context.Context, network, address string) (conn net.Conn, err error) {
+		for range servers {
+			if conn, err = servers[turn.Add(1)%int64(len(servers))].Dial(ctx, network, address); err == nil {
+				break
+			}
+		}
+		return conn, err
+	}
+	front := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", "127.0.0.1:3000", ""
+		},
+		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		ErrorLog:  slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+	})
+	c.tb.Cleanup(front.Close)
+	return front.URL
+}
+
+// AdminKey returns the API key that the first server created.
+func (c *Cluster) AdminKey() string {
+	c.tb.Helper()
+	text, err := os.ReadFile(filepath.Join(c.Servers[0].DataDir(), "admin.key"))
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	return strings.TrimSpace(string(text))
+}
+
+// AuditLog returns the concatenated audit files of a server.
+func (m *Machine) AuditLog() (all []byte) {
+	names, _ := filepath.Glob(filepath.Join(m.DataDir(), "server", "audit", "*.jsonl"))
+	for _, name := range names {
+		text, _ := os.ReadFile(name) //nolint:gosec // a file of the test's own server; a missing one shortens the result
+		all = append(all, text...)
+	}
+	return all
+}

@@ -20,10 +20,13 @@ func BenchmarkFailover(b *testing.B) {
 	}{
 		{"killed", func(m *harness.Machine) { m.Signal(syscall.SIGKILL) }, func(m *harness.Machine) { m.Again() }},
 		{"frozen", (*harness.Machine).Stop, (*harness.Machine).Cont},
+		// A host without power does not even reset its connections.
+		{"off", func(m *harness.Machine) { c.Lab.Isolate(m); m.Kill() }, func(m *harness.Machine) { c.Lab.Rejoin(m); m.Again() }},
 	} {
 		var took []time.Duration
-		for range 5 {
+		for range 7 {
 			old := c.Leader()
+			<-time.After(3 * time.Second) // the last failover's work must not count
 			api, began := c.Others(old)[0].Client(), time.Now()
 			fault.cause(old)
 			box := persist(b, func(ctx context.Context) (client.Sandbox, error) {
@@ -35,8 +38,38 @@ func BenchmarkFailover(b *testing.B) {
 			}
 			fault.clear(old)
 		}
-		slices.Sort(took)
-		b.ReportMetric(took[len(took)/2].Seconds(), fault.name+"-p50-s")
-		b.ReportMetric(took[len(took)-1].Seconds(), fault.name+"-max-s")
+		b.Logf("%s: %v", fault.name, took)
+		b.ReportMetric(median(took).Seconds(), fault.name+"-p50-s")
+		b.ReportMetric(slices.Max(took).Seconds(), fault.name+"-max-s")
+	}
+}
+
+func median(all []time.Duration) time.Duration { return slices.Sorted(slices.Values(all))[len(all)/2] }
+
+// BenchmarkCreateWithServers creates a sandbox from the pool of a joined node in turn: with one server, on the leader of three, and on a
+// standby. It waits between creates, so that the pool is full.
+func BenchmarkCreateWithServers(b *testing.B) {
+	shape := harness.Shape{AllInOne: true, Nodes: 1}
+	one, three := harness.NewCluster(b, shape), threeServers(b, shape)
+	leader := three.Leader()
+	apis := []*client.Client{one.Client(), leader.Client(), three.Others(leader)[0].Client()}
+	request := client.CreateSandboxRequest{Metadata: map[string]string{"cloister.dev/node-selector": "cloister.dev/hostname=node1"}}
+	took := make([][]time.Duration, len(apis))
+	for range 101 {
+		for i, api := range apis {
+			<-time.After(200 * time.Millisecond)
+			began := time.Now()
+			box, err := api.CreateSandbox(b.Context(), request)
+			took[i] = append(took[i], time.Since(began))
+			if err == nil {
+				err = api.KillSandbox(b.Context(), box.ID)
+			}
+			if err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
+	for i, name := range []string{"one", "leader", "standby"} {
+		b.ReportMetric(median(took[i]).Seconds()*1000, name+"-p50-ms")
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -86,23 +85,13 @@ func awaitWork(t *testing.T, from *harness.Machine, id string) {
 	})
 }
 
-// auditFiles returns the concatenated audit files of a server.
-func auditFiles(m *harness.Machine) (all []byte) {
-	names, _ := filepath.Glob(filepath.Join(m.DataDir(), "server", "audit", "*.jsonl"))
-	for _, name := range names {
-		text, _ := os.ReadFile(name)
-		all = append(all, text...)
-	}
-	return all
-}
-
 // awaitSameAudit waits until the servers' copies of the audit log are identical.
 func awaitSameAudit(t *testing.T, servers ...*harness.Machine) {
 	t.Helper()
 	harness.Eventually(t, func(context.Context) error {
-		first := auditFiles(servers[0])
+		first := servers[0].AuditLog()
 		for _, m := range servers {
-			if own := auditFiles(m); len(own) == 0 || !bytes.Equal(own, first) {
+			if own := m.AuditLog(); len(own) == 0 || !bytes.Equal(own, first) {
 				return fmt.Errorf("%s has %d bytes of audit log and %s has %d, or they differ", m.Name, len(own), servers[0].Name, len(first))
 			}
 		}
@@ -173,4 +162,18 @@ func serverNames(t *testing.T, c *harness.Cluster) (names []string) {
 		names = append(names, s.Name)
 	}
 	return names
+}
+
+// stepDownTo makes a server the leader.
+func stepDownTo(t *testing.T, c *harness.Cluster, to *harness.Machine) {
+	t.Helper()
+	harness.Eventually(t, func(ctx context.Context) error {
+		if c.Leader() == to {
+			return nil
+		}
+		api := c.Client()
+		defer api.Close()
+		_, err := api.StepDown(ctx, client.StepDownRequest{To: to.Name})
+		return fmt.Errorf("%s does not lead yet: %w", to.Name, err)
+	})
 }

@@ -133,6 +133,13 @@ func fullSuites() []suite {
 			weight: emulationWeight, timeout: 30 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
 		},
 		{
+			name: "failover-faults", tier: tierFull, packages: []string{"test/hosts", "test/chaos"}, weight: whole, timeout: 30 * time.Minute,
+			tests: []string{
+				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
+				"TestTermsLeakNothing", "TestReleasedClusterGrows", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner",
+			},
+		},
+		{
 			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
 			tests: []string{"TestLostQuorum", "TestServersJoinAndLeave", "TestLaunchedServers", "TestNoRequestFailsInAHandover"},
 		},

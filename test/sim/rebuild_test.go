@@ -26,10 +26,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
+// eventWriter is the history itself, or the replication log in front of it.
+type eventWriter interface {
+	Append(ctx context.Context, events []history.Event) error
+}
+
 // diskHistory stores the server's events in SQLite.
 type diskHistory struct {
 	cluster.History
-	db *history.History
+	db eventWriter
 }
 
 func (h diskHistory) Append(ctx context.Context, all []cluster.Event) error {
@@ -47,11 +52,13 @@ type restartable struct {
 	*servertest.Cluster
 	store   *store.Store
 	history *history.History
+	events  eventWriter
 	// reports has each node's encoded full report.
 	reports map[*servertest.Node][]byte
 }
 
-func newRestartable(tb testing.TB, nodes, perNode int) *restartable {
+// openFiles gives the server a store and a history of its own.
+func (r *restartable) openFiles(tb testing.TB) {
 	tb.Helper()
 	log := slog.New(slog.DiscardHandler)
 	st, storeErr := store.Open(tb.Context(), store.Config{Dir: tb.TempDir(), Logger: log})
@@ -67,8 +74,13 @@ func newRestartable(tb testing.TB, nodes, perNode int) *restartable {
 			tb.Error(err)
 		}
 	})
-	r := &restartable{Cluster: servertest.NewCluster(tb, nil), store: st, history: db, reports: make(map[*servertest.Node][]byte)}
-	for i := range nodes {
+	r.store, r.history, r.events = st, db, db
+}
+
+func newRestartable(tb testing.TB) *restartable {
+	tb.Helper()
+	r := &restartable{Cluster: servertest.NewCluster(tb, nil), reports: make(map[*servertest.Node][]byte)}
+	for i := range rebuildNodes {
 		n := servertest.NewNode(types.NodeID(fmt.Sprintf("n%05d", i)))
 		for j := range perNode {
 			_, err := n.Create(tb.Context(), &agentv1.CreateRequest{
@@ -79,6 +91,7 @@ func newRestartable(tb testing.TB, nodes, perNode int) *restartable {
 				tb.Fatal(err)
 			}
 		}
+		var err error
 		if r.reports[n], err = proto.Marshal(&nodev1.ReportRequest{NodeId: string(n.ID), Full: true, Changes: n.Current(), Load: n.Load()}); err != nil {
 			tb.Fatal(err)
 		}
@@ -93,7 +106,7 @@ func (r *restartable) start(tb testing.TB) (reported, stop func()) {
 	tb.Helper()
 	r.Restart(tb, func(cfg *server.Config) {
 		servertest.DefaultLimits(cfg)
-		cfg.Nodes, cfg.Presences, cfg.History = r.store, r.store, diskHistory{cfg.History, r.history}
+		cfg.Nodes, cfg.Presences, cfg.History = r.store, r.store, diskHistory{cfg.History, r.events}
 	})
 	ctx, cancel := context.WithCancel(tb.Context())
 	var running, reporting sync.WaitGroup
@@ -158,8 +171,17 @@ func (r *restartable) serve(tb testing.TB, want int) {
 // a quota have succeeded, and the time and CPU time until all reports are acknowledged. The nodes' connections and reconnect delays are not
 // simulated.
 func BenchmarkRebuild(b *testing.B) {
-	const nodes, perNode = 1000, 100
-	r := newRestartable(b, nodes, perNode)
+	r := newRestartable(b)
+	r.openFiles(b)
+	r.measureRestarts(b, func() {})
+}
+
+// The size of the cluster in the benchmarks of a restart.
+const rebuildNodes, perNode = 1000, 100
+
+// measureRestarts starts the server, and then restarts it in each iteration. replace is called while it is stopped, and its time counts.
+func (r *restartable) measureRestarts(b *testing.B, replace func()) {
+	b.Helper()
 	reported, stop := r.start(b)
 	reported()
 	var serving, acknowledged, busy time.Duration
@@ -168,13 +190,14 @@ func BenchmarkRebuild(b *testing.B) {
 		r.awaitLeases(b)
 		stop()
 		began, used := time.Now(), cpu(b)
+		replace()
 		reported, stop = r.start(b)
-		r.serve(b, nodes*perNode)
+		r.serve(b, rebuildNodes*perNode)
 		serving += time.Since(began)
 		reported()
 		acknowledged, busy = acknowledged+time.Since(began), busy+cpu(b)-used
 		retry.Wait(b.Context(), 2*time.Second) // the server checks heartbeats once per second
-		events, err := r.history.Query(b.Context(), history.Query{Type: "node_down", Since: began, Limit: nodes})
+		events, err := r.history.Query(b.Context(), history.Query{Type: "node_down", Since: began, Limit: rebuildNodes})
 		if err != nil {
 			b.Fatal(err)
 		}

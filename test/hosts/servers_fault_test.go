@@ -1,0 +1,198 @@
+package hosts_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// request sends an empty JSON object to a URL, and returns the response with its body.
+func request(ctx context.Context, h *http.Client, method, url string, header http.Header) (*http.Response, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader("{}"))
+	if err != nil {
+		return nil, nil, err
+	}
+	req.Header = header
+	defer h.CloseIdleConnections()
+	resp, err := h.Do(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	body, err := io.ReadAll(resp.Body)
+	return resp, body, errors.Join(err, resp.Body.Close())
+}
+
+// TestFailoverWithOtherFeatures powers off the leader just after it has acknowledged a pause, a fork, a volume mount, a revocation and a
+// create with an idempotency key.
+func TestFailoverWithOtherFeatures(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1, Programs: []string{workloadDir}})
+	node, url := c.Nodes[0], c.Balancer()
+	api, old := client.New(url, c.AdminKey()), c.Leader()
+	for _, m := range c.Servers {
+		persist(t, func(ctx context.Context) (client.Node, error) {
+			return api.UpdateNode(ctx, m.Name, client.UpdateNodeRequest{Cordoned: new(true)})
+		})
+	}
+	box := pinnedSandbox(t, c, "", node)
+	work(t, c, old, box.ID)
+	forks := persist(t, func(ctx context.Context) ([]client.ForkResult, error) {
+		return api.ForkSandbox(ctx, box.ID, client.ForkSandboxRequest{TimeoutSeconds: 900})
+	})
+	persist(t, func(ctx context.Context) (client.Sandbox, error) { return api.PauseSandbox(ctx, box.ID, "") })
+	persist(t, func(ctx context.Context) (client.Volume, error) {
+		return api.CreateVolume(ctx, client.CreateVolumeRequest{Name: "data"})
+	})
+	mount := func(ctx context.Context) (client.Sandbox, error) {
+		return api.CreateSandbox(ctx, client.CreateSandboxRequest{Volumes: []client.VolumeMount{{Volume: "data", Path: "/data"}}})
+	}
+	holder := persist(t, mount)
+	key := persist(t, func(ctx context.Context) (client.CreatedKey, error) {
+		return api.CreateKey(ctx, client.CreateKeyRequest{Name: "leaked"})
+	})
+	persist(t, func(ctx context.Context) (bool, error) { return true, api.RevokeKey(ctx, key.ID) })
+	createOnce := func(ctx context.Context) (s client.Sandbox, err error) {
+		resp, body, err := request(ctx, &http.Client{}, http.MethodPost, url+"/v1/sandboxes", http.Header{"X-Api-Key": {c.AdminKey()}, "Idempotency-Key": {"once"}}) //nolint:bodyclose // by request
+		if err == nil && resp.StatusCode >= http.StatusBadRequest {
+			err = fmt.Errorf("%s: %s", resp.Status, body)
+		}
+		return s, errors.Join(err, json.Unmarshal(body, &s))
+	}
+	last := persist(t, createOnce)
+	c.Lab.Isolate(old)
+	old.Kill()
+
+	leader := c.Leader()
+	if s, err := mount(t.Context()); err == nil {
+		t.Errorf("sandboxes %s and %s both write to the volume", holder.ID, s.ID)
+	}
+	if again := persist(t, createOnce); again.ID != last.ID {
+		t.Errorf("the repeated create returned %s; want %s", again.ID, last.ID)
+	}
+	if _, err := client.New(url, key.Secret).Whoami(t.Context()); !client.IsUnauthorized(err) {
+		t.Errorf("the revoked key: %v", err)
+	}
+	c.Wait("the audit record of the last create", func(context.Context) bool { return strings.Count(string(leader.AuditLog()), `"made":"`+last.ID) == 2 })
+	persist(t, func(ctx context.Context) (client.Sandbox, error) {
+		return api.ResumeSandbox(ctx, box.ID, client.ResumeSandboxRequest{})
+	})
+	awaitWork(t, leader, box.ID)
+	awaitWork(t, leader, forks[0].Sandbox.ID)
+	persist(t, func(ctx context.Context) (bool, error) { return true, api.KillSandbox(ctx, holder.ID) })
+	persist(t, mount)
+}
+
+// TestFiveServers loses two servers and continues. Without a third, a request fails with 503 instead of hanging.
+func TestFiveServers(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1})
+	c.AddServer("server4")
+	c.AddServer("server5")
+	for range 2 {
+		c.Leader().Signal(syscall.SIGKILL)
+	}
+	leader := c.Leader()
+	pinnedSandbox(t, c, "", c.Nodes[0])
+	leader.Signal(syscall.SIGKILL)
+	survivor := c.Servers[slices.IndexFunc(c.Servers, (*harness.Machine).Running)]
+	resp, body, err := request(t.Context(), survivor.HTTP(), http.MethodGet, "http://127.0.0.1:3000/v1/nodes", http.Header{"X-Api-Key": {c.AdminKey()}}) //nolint:bodyclose // by request
+	if err != nil || resp.StatusCode != http.StatusServiceUnavailable || resp.Header.Get("Retry-After") == "" || !strings.Contains(string(body), "no leader") {
+		t.Errorf("without a quorum: %+v, %s, %v", resp, body, err)
+	}
+	leader.Again()
+	c.Leader()
+	pinnedSandbox(t, c, "", c.Nodes[0])
+}
+
+// TestLeaderWithAStalledDisk blocks all writes of the leader, which still responds on the network.
+func TestLeaderWithAStalledDisk(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1, Disk: "2G", Flags: []string{"--reserved-disk", "64MiB", "--sandbox-disk", "256MiB"}})
+	old := c.Leader()
+	standby := c.Others(old)[0].Client()
+	resume := old.StallDisk()
+	persist(t, func(ctx context.Context) (client.Project, error) {
+		_, _ = standby.CreateProject(ctx, client.CreateProjectRequest{Name: "during"})
+		return standby.GetProject(ctx, "during")
+	})
+	c.Leader(c.Others(old)...)
+	box := pinnedSandbox(t, c, "", c.Nodes[0])
+	resume()
+	c.Leader()
+	if got := state(t.Context(), old, box.ID); got != "running" {
+		t.Errorf("the old leader reports the new sandbox as %q", got)
+	}
+	awaitSameAudit(t, c.Servers...)
+}
+
+// TestCARotationWithFailover rotates the CA without restarts, and changes the leader during and after the rotation.
+func TestCARotationWithFailover(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1, Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
+	box := pinnedSandbox(t, c, "", c.Nodes[0])
+	work(t, c, c.Server, box.ID)
+	if _, err := c.Client().RotateCA(t.Context(), client.RotateCARequest{}); err != nil {
+		t.Fatal(err)
+	}
+	stepDownTo(t, c, c.Others(c.Server)[0])
+	awaitStage(t, c, "")
+	for _, m := range c.Servers {
+		stepDownTo(t, c, m)
+		pinnedSandbox(t, c, "", c.Nodes[0])
+		awaitWork(t, m, box.ID)
+	}
+}
+
+// TestTermsLeakNothing changes the leader 100 times. It also checks that a step-down stores the usage of the current minute.
+func TestTermsLeakNothing(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1})
+	rounds := func(n int) {
+		for i := range n {
+			stepDownTo(t, c, c.Servers[(i+1)%2])
+		}
+	}
+	rounds(4)
+	pinnedSandbox(t, c, "", c.Nodes[0])
+	rounds(2)
+	used := 0.0
+	for _, u := range persist(t, func(ctx context.Context) ([]client.Usage, error) {
+		return c.Client().GetUsage(ctx, time.Time{}, time.Time{})
+	}) {
+		used += u.SandboxHours
+	}
+	if used == 0 {
+		t.Error("the usage lacks the sandboxes of earlier terms")
+	}
+	metric := regexp.MustCompile(`(?m)^(go_goroutines|process_open_fds) (\d+)$`)
+	count := func(ctx context.Context) (map[string]int, error) {
+		_, body, err := request(ctx, c.Servers[1].HTTP(), http.MethodGet, "http://127.0.0.1:3000/metrics", http.Header{"X-Api-Key": {c.AdminKey()}}) //nolint:bodyclose // by request
+		out := map[string]int{}
+		for _, m := range metric.FindAllSubmatch(body, -1) {
+			out[string(m[1])], _ = strconv.Atoi(string(m[2]))
+		}
+		if len(out) != 2 {
+			return nil, fmt.Errorf("metrics: %.200s: %w", body, err)
+		}
+		return out, nil
+	}
+	before := persist(t, count)
+	rounds(100)
+	harness.Eventually(t, func(ctx context.Context) error {
+		after, err := count(ctx)
+		for name, n := range after {
+			if n > before[name]+25 { // the server had 50 terms
+				return fmt.Errorf("%s rose from %d to %d", name, before[name], n)
+			}
+		}
+		return err
+	})
+}
