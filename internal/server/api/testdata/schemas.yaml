@@ -206,7 +206,7 @@ CreateTemplate:
 
 CreateToken:
   _: A request to create a join token.
-  role: {enum: [node, proxy], default: node}
+  role: {enum: [node, proxy, server], default: node}
   ttl_seconds: {minimum: 1, maximum: 2592000, default: 3600}
   uses:
     description: Number of hosts that may join with it; 0 for unlimited.
@@ -864,7 +864,7 @@ TerminalSize:
 
 Token:
   _: A join token, without its secret.
-  role: {enum: [node, proxy]}
+  role: {enum: [node, proxy, server]}
   state: {enum: [valid, expired, used, revoked]}
   uses: Number of hosts that may join with it; 0 for unlimited.
   used: Number of hosts that have joined with it.
