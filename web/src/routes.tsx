@@ -64,6 +64,7 @@ const pages = [
   page('/networks', () => import('./pages/networks'), 'Networks'),
   page('/nodes', () => import('./pages/nodes'), 'Nodes'),
   page('/nodes/$id', () => import('./pages/node'), 'NodePage'),
+  page('/servers', () => import('./pages/servers'), 'Servers'),
   page('/events', () => import('./pages/events'), 'Events'),
   page('/audit', () => import('./pages/audit'), 'Audit'),
   page('/users', () => import('./pages/users'), 'Users'),

@@ -54,6 +54,13 @@ export const nodes = queryOptions({
   staleTime: 5000, // no event reports changes in usage or last-seen time
 })
 
+export const servers = queryOptions({
+  queryKey: ['servers'],
+  queryFn: ({ signal }) => unwrap(api.GET('/v1/servers', { signal })),
+  staleTime: 5000, // no event reports changes in lag
+  refetchInterval: 5000,
+})
+
 export const templates = queryOptions({
   queryKey: ['templates'],
   queryFn: ({ signal }) => unwrap(api.GET('/v1/templates', { signal })),

@@ -11,6 +11,7 @@ import {
   IconLayoutGrid,
   IconNetwork,
   IconSchool,
+  IconServer2,
   IconStack2,
   IconUsers,
 } from '@tabler/icons-react'
@@ -53,6 +54,7 @@ export const pageGroups: { name: string; pages: PageLink[] }[] = [
     name: groups.cluster,
     pages: [
       { to: '/nodes', name: pages.nodes, icon: IconCpu, needs: 'viewCluster' },
+      { to: '/servers', name: pages.servers, icon: IconServer2, needs: 'viewCluster' },
       { to: '/events', name: pages.events, icon: IconActivity, needs: 'view' },
       { to: '/audit', name: pages.audit, icon: IconHistory, needs: 'manage' },
     ],

@@ -20,6 +20,7 @@ const kinds: Record<string, Kind> = {
   failed: 'failed',
   crashed: 'failed',
   down: 'failed',
+  unreachable: 'failed',
 }
 
 const shapes: Record<Kind, ReactNode> = {

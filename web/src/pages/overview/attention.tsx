@@ -2,7 +2,7 @@ import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import type { Schema } from '../../api/client'
 import { usePermissions } from '../../api/me'
-import { images, nodes, templates, vms } from '../../api/queries'
+import { images, nodes, servers, templates, vms } from '../../api/queries'
 import { useNow } from '../../parts/age'
 import { span, stateName } from '../../parts/format'
 import { Panel } from '../../parts/page'
@@ -16,10 +16,12 @@ export function Attention({ status }: { status: Schema<'Status'> }) {
   const can = usePermissions()
   const now = useNow()
   const nodeList = useQuery({ ...nodes, enabled: can.viewCluster }).data ?? []
+  const serverWarnings = useQuery({ ...servers, enabled: can.viewCluster }).data?.warnings ?? []
   const vmList = useQuery({ ...vms, enabled: can.view }).data ?? []
   const templateList = useQuery({ ...templates, enabled: can.view }).data ?? []
   const disks = useQuery({ ...images, enabled: can.view }).data ?? []
   const found: Problem[] = [
+    ...serverWarnings.map((text): Problem => ({ key: text, state: 'lost', text, to: '/servers' })),
     ...nodeList.flatMap(item => ofNode(item, now)),
     ...ofSandboxes(status),
     ...ofVMs(vmList),
@@ -33,7 +35,7 @@ export function Attention({ status }: { status: Schema<'Status'> }) {
     found.push({ key: 'backup', state: 'failed', text: t.overview.backupFailed(status.backup.error), to: '/events' })
   if (status.restore_pending) found.push({ key: 'restore', state: 'lost', text: t.overview.restorePending, to: '/nodes' })
   return (
-    <Panel title={t.overview.attention} wide side={status.backup && <LastBackup at={status.backup.created_at} now={now} />}>
+    <Panel title={t.overview.attention} wide side={status.backup && <LastBackup at={status.backup.created_at} />}>
       {found.length === 0 ? (
         <State is="running">{t.overview.healthy}</State>
       ) : (
@@ -51,7 +53,8 @@ export function Attention({ status }: { status: Schema<'Status'> }) {
   )
 }
 
-function LastBackup({ at, now }: { at?: string; now: number }) {
+export function LastBackup({ at }: { at?: string }) {
+  const now = useNow()
   const text = at ? t.overview.lastBackup(span(Math.max(0, now - new Date(at).getTime()) / 1000)) : t.overview.noBackup
   return <span className="soft">{text}</span>
 }

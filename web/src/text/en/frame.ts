@@ -22,6 +22,7 @@ export const frame = {
     volumes: 'Volumes',
     networks: 'Networks',
     nodes: 'Nodes',
+    servers: 'Servers',
     events: 'Events',
     audit: 'Audit log',
     users: 'Users',

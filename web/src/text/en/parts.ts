@@ -56,6 +56,8 @@ export const parts = {
     ready: 'Ready',
     suspect: 'Unresponsive',
     down: 'Down',
+    syncing: 'Syncing',
+    unreachable: 'Unreachable',
     cordoned: 'Cordoned',
     draining: 'Draining',
     drained: 'Drained',
