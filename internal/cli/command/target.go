@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -48,7 +49,7 @@ func (t *Target) flags(c *cobra.Command, environ []string) {
 	t.LoginFile = loginFileOf(environ)
 	t.Flagged, t.Root, t.domain, t.environURL, t.KeyVariable = f.Changed, os.Geteuid() == 0, env.Domain, env.APIURL, env.KeyVariable
 	f.StringVar(&t.DataDir, "data-dir", env.DataDir, "data `directory` of the local daemon [CLOISTER_DATA_DIR]")
-	f.StringVar(&t.APIURL, "api-url", env.APIURL, "`URL` of a remote API [CLOISTER_API_URL, E2B_API_URL]")
+	f.StringVar(&t.APIURL, "api-url", env.APIURL, "`URL` of a remote API, or those of several servers with commas between them [CLOISTER_API_URL, E2B_API_URL]")
 	f.StringVar(&t.sandboxURL, "sandbox-url", env.SandboxURL, "`URL` of the sandbox proxy (default: reported by the API) [CLOISTER_SANDBOX_URL, E2B_SANDBOX_URL]")
 	f.StringVar(&t.key, "api-key", "", "API `key`; without --api-url, connects to the local daemon over HTTP [CLOISTER_API_KEY, E2B_API_KEY]")
 	f.StringVar(&t.Project, "project", env.Project, "`project` to use (default: the API key's project, or \"default\" for root) [CLOISTER_PROJECT]")
@@ -84,6 +85,7 @@ func (t *Target) Connect() (*clientconn.Conn, error) {
 
 func (t *Target) dial() (*clientconn.Conn, error) {
 	if t.useSocket() {
+		t.awaitSocket()
 		return clientconn.NewLocal(t.Socket(), t.startCommand()), nil
 	}
 	key := strings.TrimSpace(t.key) // pasted keys and key files often have stray whitespace
@@ -104,6 +106,22 @@ func (t *Target) dial() (*clientconn.Conn, error) {
 		return nil, &UsageError{fmt.Errorf("no API key for %s: run `cloister login`, set E2B_API_KEY or --api-key, or run as root on the daemon's host without a URL", base)}
 	}
 	return clientconn.New(base, key, sandboxes), nil
+}
+
+// awaitSocket waits briefly for a running daemon that has no socket. A daemon reopens it when it joins a cluster, and when a second server
+// joins.
+func (t *Target) awaitSocket() {
+	const timeout, interval = 10 * time.Second, 50 * time.Millisecond
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	for again := true; again; again = retry.Wait(ctx, interval) {
+		if _, err := os.Stat(t.Socket()); err == nil {
+			return
+		}
+		if h, running := datadir.HolderOf(t.DataDir); !running || h.PID == os.Getpid() {
+			return
+		}
+	}
 }
 
 // Address returns the API URL, and the proxy URL if it is known.
@@ -128,10 +146,12 @@ func (t *Target) LoginURL() string {
 	return base
 }
 
-// CheckURL validates an API URL.
-func CheckURL(base string) error {
-	if u, err := url.Parse(base); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
-		return &UsageError{fmt.Errorf("API URL %q: must be http://HOST:PORT or https://HOST", base)}
+// CheckURL validates a comma-separated list of API URLs.
+func CheckURL(list string) error {
+	for _, base := range clientconn.SplitURLs(list) {
+		if u, err := url.Parse(base); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+			return &UsageError{fmt.Errorf("API URL %q: must be http://HOST:PORT or https://HOST", base)}
+		}
 	}
 	return nil
 }

@@ -42,10 +42,11 @@ type Conn struct {
 }
 
 // New returns a connection to the daemon at base, authenticated with an API key. sandboxes is the proxy's URL; if it is empty, the daemon
-// is queried for it.
+// is queried for it. If base lists several servers, New probes them and uses one that is ready.
 func New(base, key, sandboxes string) *Conn {
+	base = choose(base)
 	hc := &http.Client{Transport: client.NewTransport()}
-	return &Conn{API: client.New(base, key), where: base, start: "cloister up", http: hc, base: strings.TrimSuffix(base, "/"), proxy: sandboxes}
+	return &Conn{API: client.New(base, key), where: base, start: "cloister up", http: hc, base: base, proxy: sandboxes}
 }
 
 // NewLocal returns a connection over a local Unix socket. start is the command that starts that daemon.
