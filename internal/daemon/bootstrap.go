@@ -51,7 +51,7 @@ func (d bootstrap) run(ctx context.Context) error {
 		d.reportReady(ctx, &ready)
 		return d.maintainTemplate(ctx)
 	}
-	if err := d.ensureTemplate(ctx); err != nil {
+	if err := d.ensureTemplate(ctx, d.server.Templates); err != nil {
 		return d.startWithoutTemplate(ctx, &ready, err)
 	}
 	if !d.cfg.TrySandbox {
@@ -199,7 +199,7 @@ func (d bootstrap) prepareTemplate(ctx context.Context) error {
 		if err != nil || st.Nodes[types.NodeReady] == 0 {
 			continue
 		}
-		if err = d.ensureTemplate(ctx); err == nil {
+		if err = d.ensureTemplate(ctx, d.server.Templates); err == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -239,14 +239,14 @@ func (d bootstrap) ensureAdminKey(ctx context.Context) (string, error) {
 }
 
 // ensureTemplate waits until the default template is usable, and builds it if necessary.
-func (d bootstrap) ensureTemplate(ctx context.Context) error {
+func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager) error {
 	spec := templates.BuildSpec{
 		Name: d.cfg.DefaultTemplate, Resources: d.defaultResources(),
 		Recipe: templates.Recipe{
 			Bare: true, Sources: d.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: d.cfg.RegistryUsername, RegistryPassword: d.cfg.RegistryPassword,
 		},
 	}
-	_, build, err := d.server.Templates.EnsureTemplate(ctx, spec)
+	_, build, err := manager.EnsureTemplate(ctx, spec)
 	if err != nil {
 		return fmt.Errorf("prepare template %s: %w", spec.Name, err)
 	}
@@ -254,7 +254,7 @@ func (d bootstrap) ensureTemplate(ctx context.Context) error {
 		return nil
 	}
 	for offset := int32(0); ; {
-		b, err := d.server.Templates.GetBuild(ctx, templates.BuildQuery{ID: build.ID, Offset: offset, Wait: 10 * time.Second})
+		b, err := manager.GetBuild(ctx, templates.BuildQuery{ID: build.ID, Offset: offset, Wait: 10 * time.Second})
 		if err != nil {
 			return fmt.Errorf("follow the build of template %s: %w", spec.Name, err)
 		}

@@ -133,12 +133,15 @@ func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Co
 	if cfg.Labels, err = d.cfg.Labels(); err != nil {
 		return err
 	}
-	if d.member == nil {
-		parts.uplink = newUplink(d.server.Nodes)
-		deps.Server, deps.Peers = parts.uplink, d.server.cluster.links
-		return nil
+	switch {
+	case d.member != nil:
+		return d.connectMember(ctx, parts, cfg, deps)
+	case d.server == nil:
+		return d.connectUnjoined(ctx, parts, deps)
 	}
-	return d.connectMember(ctx, parts, cfg, deps)
+	parts.uplink = newUplink(d.server.Nodes)
+	deps.Server, deps.Peers = parts.uplink, d.server.cluster.links
+	return nil
 }
 
 // connectMember is connectNode for a joined node.
@@ -152,7 +155,7 @@ func (d *daemon) connectMember(ctx context.Context, parts *nodeRole, cfg *agent.
 	maps.Copy(labels, m.choices.Labels)
 	maps.Copy(labels, cfg.Labels)
 	cfg.Labels = labels
-	if err := d.buildLocalAPI(ctx, parts); err != nil {
+	if err := d.buildLocalAPI(ctx, parts, standalone.Config{Templates: m.members.Templates, Member: m.membership, Fallback: d.serveStatus}); err != nil {
 		return err
 	}
 	cfg.TokenSecret = parts.localAPI.Secret()
@@ -160,20 +163,16 @@ func (d *daemon) connectMember(ctx context.Context, parts *nodeRole, cfg *agent.
 	return nil
 }
 
-// buildLocalAPI builds the local API of a joined node.
-func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole) error {
-	policy, err := d.cfg.SchedulerPolicy()
-	if err != nil {
+// buildLocalAPI builds the local API of a node without a server in its process. cfg describes the node's membership.
+func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole, cfg standalone.Config) (err error) {
+	if cfg.Policy, err = d.cfg.SchedulerPolicy(); err != nil {
 		return err
 	}
-	node.localAPI, err = standalone.New(ctx, standalone.Config{
-		Dir: d.path("node"), Own: node, Templates: d.member.members.Templates, History: events{node.history, node.history}, Log: d.log,
-		Limits: cluster.Limits{
-			MaxTimeout: d.cfg.MaxTimeout, DefaultResources: d.defaultResources(), SuspectAfter: d.cfg.SuspectAfter(),
-			DownAfter: d.cfg.NodeDownAfter,
-		},
-		Policy: policy, Version: d.version, Member: d.member.membership, Fallback: d.serveStatus,
-	})
+	cfg.Dir, cfg.Own, cfg.History, cfg.Log, cfg.Version = d.path("node"), node, events{node.history, node.history}, d.log, d.version
+	cfg.Limits = cluster.Limits{
+		MaxTimeout: d.cfg.MaxTimeout, DefaultResources: d.defaultResources(), SuspectAfter: d.cfg.SuspectAfter(), DownAfter: d.cfg.NodeDownAfter,
+	}
+	node.localAPI, err = standalone.New(ctx, cfg)
 	return err
 }
 
@@ -221,6 +220,9 @@ const selfExe = "/proc/self/exe"
 func (d *daemon) dialViaServer(ctx context.Context, node types.NodeID) (net.Conn, error) {
 	if d.member != nil {
 		return d.member.DialPeer(ctx, node, "")
+	}
+	if d.server == nil {
+		return nil, errdefs.Unavailablef("this host is not in a cluster yet")
 	}
 	return d.server.cluster.links.DialPeer(ctx, node, "")
 }

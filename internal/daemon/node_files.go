@@ -15,14 +15,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/history"
 )
 
-// openFiles opens the node's journal and, on a joined node, its event history. On the first start these wait for the disk, so the sentry is
+// openFiles opens the node's journal and, for a local API, its event history. On the first start these wait for the disk, so the sentry is
 // unpacked concurrently.
 func (d *daemon) openFiles(ctx context.Context, capacity types.Resources) (*journal.Journal, *history.History, error) {
 	var unpacking sync.WaitGroup
 	defer unpacking.Wait()
 	unpacking.Go(func() { _, _ = sentry.Install(d.path("node", "bin")) }) // sentryPath tries again, and reports a failure
 	jr, err := d.openJournal(ctx, capacity)
-	if err != nil || d.member == nil {
+	if err != nil || d.server != nil {
 		return jr, nil, err
 	}
 	past, err := history.Open(ctx, history.Config{

@@ -14,7 +14,7 @@ func TestLaunchedAgain(t *testing.T) {
 	lab := harness.NewLab(t)
 	one, two := lab.Machine("one"), lab.Machine("two")
 	c := harness.Gather(t, lab, one, two)
-	settings := fastFailureFlags("--base-sources", "dir:"+harness.Tree(t), "--token", testLaunchToken, "--id")
+	settings := fastFailureFlags("--base-sources", "dir:"+harness.Tree(t), "--token", testLaunchToken, "--servers", "1", "--id")
 	if out, code := one.Launch(t.Context(), append(settings, "1")...); code != 0 {
 		t.Fatalf("launch: exit code %d, %s", code, out)
 	}

@@ -47,7 +47,7 @@ func TestLaunch(t *testing.T) {
 	c := harness.Gather(t, lab, all...)
 	launch := func(id int, token string, hosts ...*harness.Machine) (string, int) {
 		// Nodes become suspect quickly but are marked down late, because the test needs their sandboxes after the partition heals.
-		args := []string{"--node-heartbeat", "300ms", "--node-down-after", "1m", "--base-sources", "dir:" + tree, "--id", strconv.Itoa(id), "--token", token}
+		args := []string{"--node-heartbeat", "300ms", "--node-down-after", "1m", "--base-sources", "dir:" + tree, "--servers", "1", "--id", strconv.Itoa(id), "--token", token}
 		for _, h := range hosts {
 			args = append(args, h.Addr.String())
 		}

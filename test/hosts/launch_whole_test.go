@@ -36,7 +36,7 @@ func TestLaunchWithDNSAndReset(t *testing.T) {
 	inside(two, 0, "env", "CLOISTER_DATA_DIR="+elsewhere, program, "reset", "--yes")
 	wiped(t, two)
 	inside(one, 0, append(launch, "1", "--node-name", one.Name, "--domain", "sandbox.test:3002", "--proxy-addr", "0.0.0.0:3002", "--dns-addr", one.Addr.String()+":53")...)
-	inside(two, 0, append(launch, "2", "--node-name", two.Name, one.Addr.String())...)
+	hasAll(t, inside(two, 0, append(launch, "2", "--node-name", two.Name, one.Addr.String())...), 0, 0, "joined as a node, not as a server", "domain")
 	inside(two, 0, "sh", "-c", "rm -f /etc/resolv.conf && echo nameserver "+one.Addr.String()+" > /etc/resolv.conf")
 	for _, name := range []string{"api.sandbox.test", "8000-abcdefghijklmnopqrst.sandbox.test"} {
 		if out := inside(two, 0, "getent", "ahostsv4", name); !strings.HasPrefix(out, one.Addr.String()+" ") {

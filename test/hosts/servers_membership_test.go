@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -180,58 +179,4 @@ func removeServers(t *testing.T, c *harness.Cluster, dead, running *harness.Mach
 	if _, err := c.Node(t.Context(), running); !client.IsNotFound(err) {
 		t.Errorf("the node of the removed server: %v", err)
 	}
-}
-
-// TestLaunchedServers launches three hosts, wipes the first, and launches it again. It must rejoin instead of founding a second cluster.
-func TestLaunchedServers(t *testing.T) {
-	lab, tree := harness.NewLab(t), harness.Tree(t)
-	all := []*harness.Machine{lab.Machine("one"), lab.Machine("two"), lab.Machine("three")}
-	c := harness.Gather(t, lab, all...)
-	c.Servers, c.Nodes = all, nil
-	launch := func(id int, token string, hosts ...*harness.Machine) {
-		args := []string{"--base-sources", "dir:" + tree, "--id", strconv.Itoa(id), "--token", token, "--servers", "3"}
-		for _, h := range hosts {
-			args = append(args, h.Addr.String())
-		}
-		if out, code := all[id-1].Launch(t.Context(), args...); code != 0 {
-			t.Errorf("launch %d: exit code %d, %s", id, code, out)
-		}
-	}
-	launch(1, testLaunchToken)
-	var launching sync.WaitGroup
-	launching.Go(func() { launch(2, testLaunchToken, all[0]) })
-	launching.Go(func() { launch(3, testLaunchToken, all[0]) })
-	launching.Wait()
-	c.Leader(all...)
-	awaitTemplateCopies(t, c)
-	const next = "the second launch token"
-	persist(t, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, all[2].Client().ReplaceLaunchToken(ctx, next)
-	})
-
-	all[0].Kill()
-	if out, code := all[0].CLI(t.Context(), "down", "--purge", "--force"); code != 0 {
-		t.Fatalf("purge: exit code %d, %s", code, out)
-	}
-	c.Leader(all[1:]...)
-	box := persist(t, func(ctx context.Context) (client.Sandbox, error) {
-		return c.Client().CreateSandbox(ctx, client.CreateSandboxRequest{TimeoutSeconds: 600})
-	})
-	launch(1, next, all[1])
-	c.Leader(all...)
-	if got := state(t.Context(), all[0], box.ID); got != "running" {
-		t.Errorf("the first host sees the sandbox as %q", got)
-	}
-
-	// A server leaves and is launched again.
-	persist(t, func(ctx context.Context) (struct{}, error) { return struct{}{}, c.Client().KillSandbox(ctx, box.ID) })
-	if out, code := all[1].CLI(t.Context(), "leave"); code != 0 {
-		t.Fatalf("leave: exit code %d, %s", code, out)
-	}
-	c.Leader(all[0], all[2])
-	if names := serverNames(t, c); len(names) != 2 {
-		t.Errorf("servers after the leave: %q", names)
-	}
-	launch(2, next, all[2])
-	c.Leader(all...)
 }

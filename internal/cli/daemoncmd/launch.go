@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,9 +40,9 @@ func (dc commands) launchCommand() *cobra.Command {
 		Long: "Form a cluster by peer discovery, starting hosts in any order.\n\n" +
 			"Give each host a unique --id and the same token. The token is a shared secret of at least 16\n" +
 			"characters, and is never sent over the network. Host 1 creates the cluster, unless another host\n" +
-			"already belongs to one. The others wait for it and join.\n\n" +
-			"With `--servers 3` on host 1, hosts 1 to 3 become servers, so that any one host can fail once all three\n" +
-			"have joined. The token then grants all secrets of the cluster.\n\n" +
+			"already belongs to one. The others wait for it and join. A waiting host can create sandboxes locally.\n\n" +
+			"Hosts 1 to 3 of a new cluster become servers, so that any one host can fail once all three have joined.\n" +
+			"The token then grants all secrets of the cluster. `--servers 1` on host 1 creates a single server.\n\n" +
 			"Each HOST is a peer to contact for discovery. One is enough; it may be this host, and need not be\n" +
 			"running yet. A host that is launched again resumes its previous role. On a systemd host, --detach\n" +
 			"installs a service, so that the host returns after a reboot.",
@@ -52,7 +53,7 @@ func (dc commands) launchCommand() *cobra.Command {
 	fs := c.Flags()
 	fs.Uint32Var(&f.Number, "id", 0, "unique `number` of this host, starting at 1")
 	fs.StringVar(&f.Token, "token", "", "shared `secret` of all launched hosts [CLOISTER_JOIN_TOKEN]")
-	fs.Uint32Var(&f.Servers, "servers", 0, "hosts with an --id up to this `number` become servers: 1, 3 or 5 (default: 1 for a new cluster)")
+	fs.Uint32Var(&f.Servers, "servers", 0, "hosts with an --id up to this `number` become servers: 1, 3 or 5 (default: 3 for a new cluster)")
 	f.register(c)
 	f.registerNoService(c)
 	fs.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
@@ -166,6 +167,10 @@ func (dc commands) launchForeground(c *cobra.Command, s *settings, o *discovery.
 		}
 		systemd.NotifyReady(waits) // the boot must not wait for other hosts
 		notify(e)
+	}
+	o.Warn = func(message string) { notify(daemon.Event{Message: message}) }
+	o.RunNode = func(ctx context.Context, held *datadir.Lock, ready func(http.Handler)) error {
+		return daemon.RunUnjoined(ctx, s.Config, held, daemon.Options{Version: dc.Version, LogTo: dc.Err}, ready)
 	}
 	if err := discovery.Run(c.Context(), s.Config, *o); err != nil {
 		return err

@@ -22,7 +22,7 @@ type Decision struct {
 }
 
 // Decide returns the next step of a host that is not in a cluster yet, from its name, its peers and the state of its targets. If patient is
-// true, unreachable targets may still respond. It returns ErrConflict if another host has the same number or name, or if there are two
+// true, other hosts may still respond. It returns ErrConflict if another host has the same number or name, or if there are two
 // clusters.
 func Decide(r *Record, name string, peers []gossip.Peer, targets []gossip.Target, patient bool) (Decision, error) {
 	v, err := existingCluster(r, name, peers)
@@ -30,7 +30,8 @@ func Decide(r *Record, name string, peers []gossip.Peer, targets []gossip.Target
 		return v, err
 	}
 	untried := slices.ContainsFunc(targets, func(t gossip.Target) bool { return !t.Tried || !t.Reached && !t.Self && patient })
-	if r.Number == Founder && !untried {
+	listening := patient && r.Servers != 1 // see watchFounder
+	if r.Number == Founder && !untried && !listening {
 		return Decision{Create: true}, nil
 	}
 	v.Status = waitStatus(r, peers, targets)

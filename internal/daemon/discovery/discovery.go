@@ -22,16 +22,20 @@ import (
 // Options configure a launch. Without Number and Token, the host resumes its previous launch.
 type Options struct {
 	Number uint32
-	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 1 for a new cluster.
+	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 3 for a new cluster.
 	Servers uint32
 	// Token is the secret that all hosts of the cluster share.
 	Token string
 	// Hosts are the HOST or HOST:PORT addresses to dial. They may include this host and hosts that are not running yet.
 	Hosts   []string
 	Version string
-	// LogTo receives the log. Tell receives a description of what the host is waiting for.
+	// LogTo receives the log. Notify receives a description of what the host is waiting for.
 	LogTo  io.Writer
 	Notify func(waits string)
+	// Warn receives a warning for the operator.
+	Warn func(message string)
+	// RunNode runs sandboxes while the host waits.
+	RunNode RunNode
 }
 
 // Run makes the host create a cluster, or waits for one and joins it. It resumes an earlier attempt. It returns ErrConflict if the host
@@ -63,16 +67,40 @@ func Run(ctx context.Context, cfg *config.Config, o Options) error {
 		return nil
 	}
 	if id != nil && id.Joined() {
-		if o.Token != "" { // a start after a reboot has no token, and must not readmit a removed host
-			err = w.readmitStopped(ctx, id, &record)
-		}
-		return err
+		return w.relaunchMember(ctx, id, &record)
 	}
 	err = w.run(ctx, record)
 	if err != nil && ctx.Err() == nil {
 		err = errors.Join(err, recordRejection(cfg.DataDir, err.Error()))
 	}
 	return err
+}
+
+// relaunchMember prepares the start of a host that has joined as a node.
+func (w *waiting) relaunchMember(ctx context.Context, id *auth.Identity, r *Record) error {
+	switch {
+	case r.Number <= w.o.Servers:
+		return w.promote(ctx, id, r)
+	case w.o.Token != "": // a start after a reboot has no token, and must not readmit a removed host
+		return w.readmitStopped(ctx, id, r)
+	}
+	return nil
+}
+
+// promote makes a node a server. It returns ErrConflict if the cluster has no seat for it.
+func (w *waiting) promote(ctx context.Context, id *auth.Identity, r *Record) error {
+	kept, err := join.ReadChoices(w.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	return joinByToken(ctx, kept.Servers(id), r, r.Number, func(o join.Options) error {
+		if o.Role == "" {
+			return errdefs.Conflictf("the cluster was launched with --servers %d: first stop each server and launch it with --servers %d, or run `cloister resume` "+
+				"to start this host as a node", max(r.Servers, 1), w.o.Servers)
+		}
+		o.Version = w.o.Version
+		return join.WithLock(ctx, w.cfg, w.held, o)
+	})
 }
 
 // wasRemoved reports whether the other servers have removed this host's server.

@@ -111,6 +111,9 @@ func (c *Pool) Run(ctx context.Context) {
 	tick := time.NewTicker(announceInterval)
 	defer tick.Stop()
 	number := c.currentRecord().Number
+	if number != Founder && c.identity != nil && c.identity.Member().Role == types.RoleServer {
+		dialing.Go(func() { c.watchFounder(ctx) })
+	}
 	var told gossip.Notice
 	var by string
 	var announced time.Time
@@ -346,9 +349,14 @@ func (c *Pool) SetRing(ring Ring) error {
 
 // setServers saves the highest launch ID that becomes a server.
 func (c *Pool) setServers(n uint32) error {
+	return c.update(func(r *Record) { r.Servers = n })
+}
+
+// update changes the record and saves it.
+func (c *Pool) update(change func(*Record)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.record.Servers = n
+	change(&c.record)
 	return c.record.Write(c.path)
 }
 

@@ -28,6 +28,9 @@ const MaxNumber = 65535
 // Founder is the launch ID of the host that creates the cluster.
 const Founder = 1
 
+// defaultServers is the number of servers in a new cluster.
+const defaultServers = 3
+
 // recordVersion is the format version of the launch record.
 const recordVersion = 1
 
@@ -50,6 +53,8 @@ type Record struct {
 	// Targets are the HOST:PORT addresses that the host dials. Learned are the addresses of the peers that it has found.
 	Targets []string `json:"targets,omitempty"`
 	Learned []string `json:"learned,omitempty"`
+	// FounderAddress is the last known address of host 1. Only the other servers store it.
+	FounderAddress string `json:"founder_address,omitempty"`
 }
 
 // Read loads a launch record. It returns ErrNotFound if the host was not launched.

@@ -1,11 +1,14 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -27,21 +30,30 @@ type waiting struct {
 	o    *Options
 	held *datadir.Lock
 	log  *slog.Logger
+	// node is the ID of the host's node, and local runs it. Only run sets them, unless the host is server-only.
+	node  types.NodeID
+	local *localNode
 
 	mu     sync.Mutex
 	status string
 }
 
 const (
-	// targetGrace is how long the founder waits for unreachable targets, and how long other hosts wait before they report that they are
+	// targetGrace is how long the founder waits for an existing cluster, and how long other hosts wait before they report that they are
 	// waiting.
-	targetGrace = 2 * time.Second
+	targetGrace = 3 * time.Second
 	// joinRetryInterval is the retry interval for joining through an unreachable server.
 	joinRetryInterval = time.Second
 )
 
 // run waits until the host has joined a cluster or must create one.
 func (w *waiting) run(ctx context.Context, record Record) error {
+	if !w.cfg.ServerOnly {
+		if err := w.chooseNodeID(ctx); err != nil {
+			return err
+		}
+		w.local = newLocalNode()
+	}
 	c, err := OpenPool(w.cfg, record, w.log, nil)
 	if err != nil {
 		return err
@@ -61,6 +73,9 @@ func (w *waiting) run(ctx context.Context, record Record) error {
 		return err
 	}
 	loops.Go(func() { c.Run(loopCtx) })
+	if w.local != nil {
+		loops.Go(func() { w.runLocal(loopCtx) })
+	}
 	loops.Go(func() {
 		if err := serve(loopCtx, socket, w.handler(c)); err != nil {
 			w.log.WarnContext(ctx, "cannot serve the launch status on the local socket", slog.Any("err", err))
@@ -75,7 +90,8 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 	defer tick.Stop()
 	later := latecomers{}
 	for {
-		v, err := Decide(&record, w.cfg.NodeName, c.peers.Peers(), c.targets.List(), time.Since(began) < targetGrace)
+		patient := time.Since(began) < targetGrace
+		v, err := Decide(&record, w.cfg.NodeName, c.peers.Peers(), c.targets.List(), patient)
 		if err == nil {
 			err = later.refusal(c.targets.List())
 		}
@@ -83,9 +99,9 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 		case err != nil:
 			return err
 		case v.Create:
-			return errors.Join(c.setServers(record.Servers), auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir))) // left by an unfinished join
+			return errors.Join(c.setServers(cmp.Or(record.Servers, defaultServers)), auth.Remove(filepath.Join(w.cfg.DataDir, join.IdentityDir))) // left by an unfinished join
 		case len(v.Servers) > 0:
-			if err = w.join(ctx, v.Servers, &record, w.seat(&record)); err == nil {
+			if err = w.joinInAnyRole(ctx, v.Servers, &record); err == nil {
 				return c.setServers(record.Servers)
 			}
 			if !errors.Is(err, errdefs.ErrUnavailable) {
@@ -93,7 +109,7 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 			}
 			v.Status = "found a cluster, but its server is not responding yet: " + err.Error()
 		}
-		if time.Since(began) >= targetGrace {
+		if !patient {
 			w.setStatus(v.Status)
 		}
 		select {
@@ -122,12 +138,23 @@ func (l latecomers) refusal(targets []gossip.Target) error {
 	return nil
 }
 
-// seat returns the host's launch ID if its own options allow it to become a server, and otherwise 0.
-func (w *waiting) seat(r *Record) uint32 {
+// joinInAnyRole joins as a server if the host's launch ID has a seat, and otherwise as a node. Without --servers, a host whose settings or
+// firewall suit only a node becomes one.
+func (w *waiting) joinInAnyRole(ctx context.Context, servers []string, r *Record) error {
 	if w.o.Servers != 0 && r.Number > w.o.Servers {
-		return 0
+		return w.join(ctx, servers, r, 0)
 	}
-	return r.Number
+	unfit := w.join(ctx, servers, r, r.Number)
+	if !errors.Is(unfit, errdefs.ErrInvalid) || w.o.Servers != 0 || r.Number > r.Servers || r.Number == Founder {
+		return unfit
+	}
+	if err := w.join(ctx, servers, r, 0); err != nil {
+		return fmt.Errorf("%w (this host cannot be a server either: %s)", err, unfit.Error())
+	}
+	w.log.WarnContext(ctx, "joined as a node instead of a server", slog.Any("err", unfit))
+	w.o.Warn(fmt.Sprintf("warning: this host joined as a node, not as a server: %v\n"+
+		"To make it a server, correct that, run `cloister down`, and launch it with --servers %d.", unfit, r.Servers))
+	return os.RemoveAll(filepath.Join(w.cfg.DataDir, join.StagingDir))
 }
 
 // quietJoin is how long a server may wait for its turn to join before the host reports that it is waiting.
@@ -142,7 +169,7 @@ func (w *waiting) join(ctx context.Context, servers []string, r *Record, seat ui
 		}
 	}
 	return joinByToken(ctx, servers, r, seat, func(o join.Options) error {
-		o.Version, o.Notify = w.o.Version, notify
+		o.Version, o.Notify, o.Node = w.o.Version, notify, w.node
 		return join.WithLock(ctx, w.cfg, w.held, o)
 	})
 }
@@ -177,6 +204,7 @@ func (w *waiting) setStatus(waits string) {
 	if news {
 		w.log.Info("waiting for the cluster", slog.String("for", waits))
 		w.o.Notify(waits)
+		w.resumeLocal()
 	}
 }
 
@@ -194,6 +222,11 @@ func (w *waiting) handler(c *Pool) http.Handler {
 		c.Describe(&m)
 		_ = httpio.JSON(rw, http.StatusOK, m) // the client may have disconnected
 	})
+	if w.local != nil {
+		for _, pattern := range []string{"/v1/sandboxes", "/v1/sandboxes/", "/sandbox/"} {
+			mux.Handle(pattern, w.local)
+		}
+	}
 	mux.HandleFunc("/", func(rw http.ResponseWriter, _ *http.Request) {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -34,6 +34,8 @@ type Options struct {
 	Version       string
 	// Number is the launch ID, or 0 if the host was not launched.
 	Number uint32
+	// Node is the ID of a node that may run in this process, and so may have locked its journal.
+	Node types.NodeID
 	// Notify receives progress messages.
 	Notify func(message string)
 }
@@ -135,6 +137,7 @@ type join struct {
 	name     string
 	identity *auth.Identity
 	number   uint32
+	node     types.NodeID
 	// originalTokenID is the ID of the token with which the host originally joined, or "" if that is unknown.
 	originalTokenID string
 }
@@ -144,7 +147,7 @@ func newJoin(cfg *config.Config, o Options) (*join, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &join{dataDir: cfg.DataDir, role: types.RoleNode, token: token, number: o.Number}
+	j := &join{dataDir: cfg.DataDir, role: types.RoleNode, token: token, number: o.Number, node: o.Node}
 	if o.Role != "" {
 		j.role = types.Role(o.Role)
 	}
@@ -309,7 +312,7 @@ func (j *join) open(ctx context.Context, known types.NodeID) error {
 	member := types.Member{Role: j.role, ID: string(types.NewNodeID())}
 	if j.role == types.RoleNode {
 		// Reuse the ID of this directory's earlier node, because its leftover host resources are named after it.
-		if left, err := datadir.NodeID(ctx, j.dataDir, known); err == nil && left != "" {
+		if left, err := j.nodeID(ctx, known); err == nil && left != "" {
 			member.ID = string(left)
 		}
 	}
@@ -318,6 +321,14 @@ func (j *join) open(ctx context.Context, known types.NodeID) error {
 	}
 	j.identity, err = auth.NewIdentity(filepath.Join(j.dataDir, IdentityDir), member)
 	return err
+}
+
+// nodeID returns the ID of the data directory's node, or "" if it has had none.
+func (j *join) nodeID(ctx context.Context, known types.NodeID) (types.NodeID, error) {
+	if j.node != "" {
+		return j.node, nil
+	}
+	return datadir.NodeID(ctx, j.dataDir, known)
 }
 
 // request returns a certificate request. A host that has joined signs it with its current key, so that the server can distinguish it from

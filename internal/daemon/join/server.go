@@ -170,7 +170,7 @@ func (j *serverJoin) prepare(ctx context.Context, known types.NodeID, existing s
 	} else if id == "" || existing.Removed {
 		id = string(types.NewNodeID())
 	}
-	node, err := datadir.NodeID(ctx, j.dataDir, known)
+	node, err := j.nodeID(ctx, known)
 	address := ServerAddress(j.cfg, j.choices.Address, j.server)
 	_, storePort, _ := net.SplitHostPort(j.cfg.StoreAddr) // validated when the settings were loaded
 	j.request = &clusterv1.JoinServerRequest{

@@ -10,12 +10,31 @@ import (
 )
 
 // ownNode connects the local API to this process's node.
-type ownNode struct{ own }
+type ownNode struct {
+	own
+	// builds permits template builds.
+	builds bool
+}
 
 // Agent returns the node's agent, restricted to the commands that need no server.
 func (o ownNode) Agent(id types.NodeID) (agentv1connect.AgentServiceClient, bool) {
 	agent, ok := o.own.Agent(id)
-	return ownCommands{permitted: agent}, ok
+	commands := ownCommands{permitted: agent}
+	if o.builds {
+		return buildCommands{commands, agent}, ok
+	}
+	return commands, ok
+}
+
+// buildCommands are the commands of a node that has no server yet.
+type buildCommands struct {
+	ownCommands
+	agent agentv1connect.AgentServiceClient
+}
+
+// Build starts a template build.
+func (b buildCommands) Build(ctx context.Context, req *agentv1.BuildRequest) (*agentv1.BuildResponse, error) {
+	return b.agent.Build(ctx, req)
 }
 
 // ownCommands are the commands that a node may send to itself. Only the server may manage template and checkpoint files, or move sandboxes.

@@ -33,6 +33,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // Config configures a Node.
@@ -41,6 +42,8 @@ type Config struct {
 	Dir string
 	// Own is the local node. It is not called before the node has registered.
 	Own own
+	// Unjoined means that the host waits for its cluster. It then builds its own templates, which those of the cluster replace.
+	Unjoined bool
 	// Templates fetches the cluster's templates from the server.
 	Templates func(context.Context, *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error)
 	History   cluster.History
@@ -90,6 +93,9 @@ func New(ctx context.Context, cfg Config) (*Node, error) {
 	if err := a.store.load(); err != nil {
 		return nil, err
 	}
+	if a.store.writable = cfg.Unjoined; cfg.Unjoined {
+		return a, a.activate(ctx, nil) // each sandbox has its own agent token, so none depends on the random secret
+	}
 	var err error
 	a.secret, err = os.ReadFile(a.secretPath())
 	if errors.Is(err, os.ErrNotExist) {
@@ -118,7 +124,7 @@ func (a *Node) Remember(secret []byte) error {
 func (a *Node) activate(ctx context.Context, secret []byte) error {
 	st := a.store.with(secret)
 	ctl, err := server.New(ctx, server.Config{
-		Agents: ownNode{a.cfg.Own}, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st,
+		Agents: ownNode{own: a.cfg.Own, builds: a.cfg.Unjoined}, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st,
 		Secrets: st, Keys: st, History: a.cfg.History, Log: a.cfg.Log, DialGuest: a.cfg.Own.DialGuest,
 		Limits: a.cfg.Limits, Policy: a.cfg.Policy, UploadDir: filepath.Join(a.cfg.Dir, "uploads"),
 		About: cluster.About{Version: a.cfg.Version, Member: a.cfg.Member},
@@ -159,6 +165,9 @@ func (a *Node) active() *controlPlane {
 	defer a.mu.Unlock()
 	return a.current
 }
+
+// Templates returns the template manager of an unjoined node.
+func (a *Node) Templates() *templates.Manager { return a.active().Templates }
 
 // ServeHTTP serves the node's local API.
 func (a *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -18,18 +19,23 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 )
 
-// store is a read-only stand-in for the cluster store. It has only the templates, cached in a file. It is safe for concurrent use.
+// store is a stand-in for the cluster store. It has only the templates, cached in a file. It is safe for concurrent use.
 type store struct {
 	path string
 	// self returns the host's cluster membership.
 	self   func() cluster.Membership
 	secret []byte
+	// writable lets an unjoined node record its own templates.
+	writable bool
 
 	*copied
 }
 
 // copied is the template cache.
 type copied struct {
+	// writing is held during a change, and is locked before mu.
+	writing sync.Mutex
+
 	mu   sync.RWMutex
 	held templateFile
 }
@@ -81,7 +87,13 @@ func (s *store) replace(version string, all []types.Template) error {
 	for i := range all {
 		all[i].Builds = slices.DeleteFunc(slices.Clone(all[i].Builds), func(b types.Build) bool { return b.State != types.BuildReady })
 	}
-	kept := templateFile{Version: version, Templates: all}
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.save(templateFile{Version: version, Templates: all})
+}
+
+// save writes the cache file. It requires writing.
+func (s *store) save(kept templateFile) error {
 	text, err := json.Marshal(kept)
 	if err == nil {
 		err = durable.Write(s.path, text, 0o600)
@@ -125,6 +137,36 @@ func (s *store) Templates(context.Context) ([]types.Template, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return slices.Clone(s.held.Templates), nil
+}
+
+// CreateTemplate records a template of an unjoined node.
+func (s *store) CreateTemplate(_ context.Context, t types.Template) error {
+	if !s.writable {
+		return s.refuse("templates are")
+	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.save(templateFile{Templates: append(slices.Clip(s.held.Templates), t)})
+}
+
+// UpdateTemplate changes a template of an unjoined node.
+func (s *store) UpdateTemplate(_ context.Context, id types.TemplateID, change func(*types.Template) error) (types.Template, error) {
+	if !s.writable {
+		return types.Template{}, s.refuse("templates are")
+	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	all := slices.Clone(s.held.Templates)
+	i := slices.IndexFunc(all, func(t types.Template) bool { return t.ID == id })
+	if i < 0 {
+		return types.Template{}, errdefs.NotFoundf("template %q is not known on this node", id)
+	}
+	t := &all[i]
+	t.Names, t.Builds, t.Tags = slices.Clone(t.Names), slices.Clone(t.Builds), maps.Clone(t.Tags)
+	if err := change(t); err != nil {
+		return types.Template{}, err
+	}
+	return *t, s.save(templateFile{Templates: all})
 }
 
 // Secret returns the token secret from the server. Any other secret is generated at random.
@@ -183,14 +225,6 @@ func (*store) UserKeys(types.UserRef) []apikeys.Key { return nil }
 
 func (s *store) CreateKey(context.Context, apikeys.KeyRequest) (apikeys.Key, string, error) {
 	return apikeys.Key{}, "", s.refuse("keys are")
-}
-
-func (s *store) CreateTemplate(context.Context, types.Template) error {
-	return s.refuse("templates are")
-}
-
-func (s *store) UpdateTemplate(context.Context, types.TemplateID, func(*types.Template) error) (types.Template, error) {
-	return types.Template{}, s.refuse("templates are")
 }
 
 func (s *store) DeleteTemplate(context.Context, types.TemplateID) (types.Template, error) {

@@ -68,7 +68,9 @@ func (u Unit) Remove(ctx context.Context) error {
 	if !u.InUse(ctx) {
 		return nil
 	}
-	return u.Do(ctx, "disable", "--now")
+	err := u.Do(ctx, "disable", "--now")
+	_ = u.Do(ctx, "reset-failed") // a removed server exits with an error; this fails for a unit that is not loaded
+	return err
 }
 
 // Cursor returns the journal's current position, for Log.

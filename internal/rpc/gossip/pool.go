@@ -201,6 +201,15 @@ func (c *Pool) members() []*memberlist.Node {
 // Address returns the HOST:PORT at which other hosts reach this one.
 func (c *Pool) Address() string { return c.list.Load().LocalNode().Address() }
 
+// Responds pings a peer. Another host at the same address does not respond.
+func (c *Pool) Responds(p *Peer) bool {
+	at, err := net.ResolveUDPAddr("udp", p.Address)
+	if err == nil {
+		_, err = c.list.Load().Ping(p.Machine, at)
+	}
+	return err == nil
+}
+
 // errOtherKey is part of memberlist's message for a peer with another key. memberlist has no error value for it.
 const errOtherKey = "could decrypt the message"
 

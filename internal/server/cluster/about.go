@@ -41,5 +41,8 @@ type Membership struct {
 
 // ServerOnly returns ErrUnsupported for an operation that only a server can perform. what starts the message, as in "nodes are".
 func (m Membership) ServerOnly(what string) error {
+	if len(m.Servers) == 0 {
+		return errdefs.Unsupportedf("%s managed by the cluster, which this host has not joined yet", what)
+	}
 	return errdefs.Unsupportedf("%s managed by the cluster: send the request to the server at %s", what, strings.Join(m.Servers, ", "))
 }

@@ -103,16 +103,16 @@ func (m *Manager) hasStarted(raftID uint64) bool {
 	return m.cfg.Leader == nil || slices.ContainsFunc(m.cfg.Store.RaftMembers(), func(r store.RaftMember) bool { return r.ID == raftID && r.Started })
 }
 
-// admit adds a server whose token is valid. It requires admitting.
+// admit adds a server whose token is valid. It returns ErrInvalid if that host is not configured to be one. It requires admitting.
 func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admission, token store.Token, all []Status) (types.Server, error) {
 	if differs := differences(joiner.Settings, m.cfg.Self().Settings); len(differs) > 0 {
-		return joiner, errdefs.Conflictf("all servers must have the same settings, but on this host %s", strings.Join(differs, ", and "))
+		return joiner, errdefs.Invalidf("all servers must have the same settings, but on this host %s", strings.Join(differs, ", and "))
 	}
 	if m.cfg.Cluster.Restoring.Load() {
 		return joiner, errdefs.Conflictf("a restore is pending: run `cloister restore finish` on the server first")
 	}
 	if err := ProbeStorePort(ctx, joiner.StoreAddress); err != nil {
-		return joiner, errdefs.Conflictf("server %s cannot reach this host's store port: %v", m.cfg.Self().Name, err)
+		return joiner, errdefs.Invalidf("server %s cannot reach this host's store port: %v", m.cfg.Self().Name, err)
 	}
 	all, err := m.vacate(ctx, &joiner, token.ByLaunchToken, all)
 	if err != nil {
@@ -172,7 +172,7 @@ func (m *Manager) replace(ctx context.Context, all []Status, old *Status, joiner
 		old.Node = "" // only the server's state was lost
 	}
 	if err := m.remove(ctx, all, old, false); err != nil {
-		return fmt.Errorf("replace server %s, which had launch ID %d: %w", old.Name, old.LaunchID, err)
+		return fmt.Errorf("replace server %s, which had launch ID %d: %w; `cloister server rm --force %[1]s` on another server abandons its data", old.Name, old.LaunchID, err)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ func TestRolloutOfUnits(t *testing.T) {
 	hangs, _ := harness.Variant(t, lab.Share(), "a", harness.UnitHangs())
 	crashes, _ := harness.Variant(t, lab.Share(), "b", harness.NodeCrashes())
 	good, next := harness.Variant(t, lab.Share(), "c")
-	launch := "cloister launch --detach --token abcdefghijklmnopqrstuvwxyz" + light(lab, asFlag)
+	launch := "cloister launch --detach --servers 1 --token abcdefghijklmnopqrstuvwxyz" + light(lab, asFlag)
 	srv.ok(launch+" --id 1", "enabled cloister.service")
 	n1.ok(launch+" --id 2 "+srv.Addr.String(), "enabled cloister.service")
 	srv.await("cloister node ls", `n1\s+ready`)

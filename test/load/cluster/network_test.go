@@ -52,7 +52,7 @@ type launched struct {
 
 func (n *launched) launch(b *testing.B, m *harness.Machine, id int) {
 	b.Helper()
-	args := append([]string{"--id", strconv.Itoa(id)}, n.flags...)
+	args := append([]string{"--servers", "1", "--id", strconv.Itoa(id)}, n.flags...)
 	if out, code := m.Launch(b.Context(), append(args, n.Server.Addr.String())...); code != 0 {
 		b.Fatalf("launch %s: exit code %d, %s", m.Name, code, out)
 	}
