@@ -17,9 +17,32 @@ type EgressRules struct {
 	Allow []string `json:"allow,omitempty"`
 	// Deny has addresses and ranges.
 	Deny []string `json:"deny,omitempty"`
+	// DNSServers are addresses that are also allowed while Allow has a name. An empty list that is not nil turns DNS off.
+	DNSServers []string `json:"dns_servers,omitzero"`
+	// Headers are injected into HTTPS requests, by host and then by name. A value can contain ${e2b.secrets.NAME} and
+	// ${e2b.identity.tokens.NAME}. Proxy carries all TCP connections. Both are only in requests.
+	Headers map[string]map[string]string `json:"headers,omitempty"`
+	Proxy   EgressProxy                  `json:"proxy,omitzero"`
+	// InjectHosts are the hosts of Headers, and Proxied means that there is a Proxy. Both are only in responses.
+	InjectHosts []string `json:"inject_hosts,omitempty"`
+	Proxied     bool     `json:"proxied,omitempty"`
 }
 
-func (r EgressRules) empty() bool { return len(r.Allow)+len(r.Deny) == 0 }
+// EgressProxy is a SOCKS5 proxy.
+type EgressProxy struct {
+	// Address is HOST:PORT.
+	Address  string `json:"address"`
+	Username string `json:"username,omitempty"`
+	Password string `json:"password,omitempty"`
+	// TLS encrypts the connection to the proxy. ServerName defaults to the address's host. CACert is PEM, and replaces the node's roots.
+	TLS        bool   `json:"tls,omitempty"`
+	ServerName string `json:"server_name,omitempty"`
+	CACert     string `json:"ca_cert,omitempty"`
+}
+
+func (r EgressRules) empty() bool {
+	return len(r.Allow)+len(r.Deny)+len(r.Headers)+len(r.InjectHosts) == 0 && r.Proxy.Address == "" && !r.Proxied
+}
 
 // EgressEntry is a line of a sandbox's egress log: a decision on a connection or a DNS query, or the end of a connection.
 type EgressEntry struct {

@@ -63,6 +63,8 @@ type CreateSandboxRequest struct {
 	AllowInternet *bool     `json:"allow_internet,omitempty"` // default true
 	// Egress are the outbound rules. With rules, AllowInternet false is the same as denying 0.0.0.0/0.
 	Egress EgressRules `json:"egress,omitzero"`
+	// IdentityTokens has the audience of each token that injected headers can use, by name.
+	IdentityTokens map[string]string `json:"identity_tokens,omitempty"`
 	// AutoPause pauses the sandbox at its timeout instead of killing it. AutoPauseKind is "memory" (the default) or "files".
 	AutoPause     bool   `json:"auto_pause,omitempty"`
 	AutoPauseKind string `json:"auto_pause_kind,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 func TestEgressRules(t *testing.T) {
@@ -48,4 +49,32 @@ func TestEgressLogFollows(t *testing.T) {
 	if code != 0 || len(lines) != 2 || !strings.HasSuffix(lines[0], `"protocol":"dns","name":"denied.example","verdict":"denied","rule":"0.0.0.0/0"}`) {
 		t.Errorf("exit code %d, %s\n%s", code, errOut, out)
 	}
+}
+
+func TestSecretCommands(t *testing.T) {
+	w := newWorld(t)
+	want := func(value string) {
+		t.Helper()
+		c := w.cluster.Node.TakeCredentials()[types.SandboxID(w.id)]
+		if got := c.Injection.Headers["a.test"]["Key"] + c.Errors["a.test"]; !strings.HasSuffix(got, value) {
+			t.Errorf("the node has %q, want %q", got, value)
+		}
+	}
+	w.in = strings.NewReader("first\n")
+	w.must("secret", "create", "Token", "--host", "a.test")
+	if out := w.must("sandbox", "set-egress", w.id, "--inject", "a.test=Key: a=b:${e2b.secrets.token}"); !strings.Contains(out, "inject into  a.test") {
+		t.Errorf("set-egress: %s", out)
+	}
+	want("a=b:first")
+	w.in = strings.NewReader("second")
+	w.must("secret", "rotate", "token")
+	want("second")
+	if out := strings.Join(strings.Fields(w.must("secret", "ls")), " "); !strings.Contains(out, "token 2 a.test") {
+		t.Errorf("ls: %s", out)
+	}
+	w.in = strings.NewReader("third")
+	w.must("secret", "rotate", "token", "--host", "b.test")
+	want("other hosts than a.test")
+	w.must("secret", "rm", "token")
+	want("does not exist")
 }

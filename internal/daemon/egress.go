@@ -8,11 +8,15 @@ import (
 )
 
 // withEgress adds outbound rules by name to a node's networks.
-func (d *daemon) withEgress(n *nodeRole, networks *overlay.Node) *egress.Node {
+func (d *daemon) withEgress(n *nodeRole, networks *overlay.Node) (*egress.Node, error) {
+	roots, err := d.cfg.EgressRoots()
+	if err != nil {
+		return nil, err
+	}
 	return egress.New(egress.Config{
 		Network: networks, Dir: d.path("node", "egress"), Program: selfExe, Log: d.log,
-		Settings: filter.Settings{Resolvers: resolvers(d.cfg), Blocked: append(d.cfg.DeniedRanges(), d.cfg.Range(), d.cfg.Overlay())},
+		Settings: filter.Settings{Resolvers: resolvers(d.cfg), Blocked: append(d.cfg.DeniedRanges(), d.cfg.Range(), d.cfg.Overlay()), Roots: roots},
 		Confine:  func(pid int) error { return n.engine.ConfineHelper("egress", egress.ProcessMemory, pid) },
 		Knows:    func(id types.SandboxID) bool { return n.agent.Knows(id) },
-	})
+	}), nil
 }

@@ -87,7 +87,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	parts.journal, parts.history = jr, past
 	deps := agent.Deps{
 		Journal: jr, Engine: parts.engine, Network: parts.network, Images: images, Snapshots: saves, Sentries: parts.sentries,
-		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressLog: parts.network,
+		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressFilter: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
@@ -209,8 +209,8 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 		return nil, fmt.Errorf("open the overlay network: %w", err)
 	}
 	n := &nodeRole{engine: eng, sentries: sentries}
-	n.network = d.withEgress(n, between)
-	return n, nil
+	n.network, err = d.withEgress(n, between)
+	return n, err
 }
 
 // selfExe is the path of the running binary, even after its file has been replaced.

@@ -146,6 +146,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		History: events{s.files.history, plane.writer}, Usage: usage{s.files.history, plane.writer},
 		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
 		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Outbound: d.outboundRules(),
+		Documents: func(kind string) cluster.Documents { return st.Documents(kind) },
 	}
 	if format >= store.FormatDocuments {
 		cfg.Webhooks = st.Documents(webhookDocuments)

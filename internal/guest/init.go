@@ -1,7 +1,6 @@
 package guest
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -263,25 +262,6 @@ func setClock(timestamp string) error {
 	}
 	ts := unix.NsecToTimespec(at.UnixNano())
 	return unix.ClockSettime(unix.CLOCK_REALTIME, &ts)
-}
-
-// installCertificates adds PEM certificates to the image's CA bundle, unless it already has them.
-func (s *Server) installCertificates(pem string) error {
-	for _, name := range []string{"etc/ssl/certs/ca-certificates.crt", "etc/pki/tls/certs/ca-bundle.crt", "etc/ssl/cert.pem"} {
-		path := filepath.Join(s.cfg.Root, name)
-		old, err := os.ReadFile(path) //nolint:gosec // One of the fixed names above.
-		if errors.Is(err, os.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if bytes.Contains(old, []byte(strings.TrimSpace(pem))) {
-			return nil
-		}
-		return s.writeFile(name, strings.TrimRight(string(old), "\n")+"\n"+strings.TrimSpace(pem)+"\n")
-	}
-	return s.writeFile("etc/ssl/certs/ca-certificates.crt", strings.TrimSpace(pem)+"\n")
 }
 
 func (s *Server) getEnvs(w http.ResponseWriter, _ *http.Request) {

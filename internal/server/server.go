@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/iam/holders"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/migration"
@@ -31,6 +33,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/secrets"
 	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
@@ -41,8 +44,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/workshop"
 )
 
-// secrets returns a cluster secret, creating it on first use.
-type secrets interface {
+// clusterSecrets returns a cluster secret, creating it on first use.
+type clusterSecrets interface {
 	Secret(ctx context.Context, name string, size int) ([]byte, error)
 }
 
@@ -100,7 +103,7 @@ type Config struct {
 	Pins       sandboxes.Pins
 	// Stored tracks the checkpoints in the bucket. It is required if Limits.Bucket is set.
 	Stored  cluster.Stored
-	Secrets secrets
+	Secrets clusterSecrets
 	History cluster.History
 	Log     *slog.Logger
 	Limits  cluster.Limits
@@ -131,6 +134,10 @@ type Config struct {
 	// than cluster administrators.
 	Webhooks webhook.Records
 	Outbound safedial.Rules
+	// Documents returns the store for one kind of encrypted document. If it is nil, as on a node, there are no secrets and no header injection.
+	Documents func(kind string) cluster.Documents
+	// Lookup resolves the names of egress proxies. The default is the host's resolver.
+	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
 // Server has the components of the control plane.
@@ -147,6 +154,8 @@ type Server struct {
 	Users      *users.Manager
 	Projects   *projects.Manager
 	Webhooks   *webhook.Manager
+	Secrets    *secrets.Manager
+	Injection  *injection.Manager
 	Watch      *watch.Hub
 	Routing    *routing.Router
 	Sandboxes  *sandboxes.Manager
@@ -202,24 +211,49 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.APIKeys = apikeys.New(s.Cluster, cfg.Keys, s.Membership)
 	s.Users = users.New(s.Cluster, s.APIKeys, users.Config{Records: cfg.Users, Secret: keys.factors, Provider: cfg.Provider, Grants: cfg.Grants})
 	s.Projects = projects.New(s.Cluster, s.Templates, s.Volumes, s.APIKeys, projects.Config{Users: s.Users, Networks: s.Networks, VMs: s.VMs, Images: s.VMImages, Workshops: cfg.Workshops, Records: cfg.Projects, Usage: cfg.Usage})
-	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check)); err != nil {
+	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check), s.loadInjection(ctx, &cfg)); err != nil {
 		return nil, err
 	}
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users)})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
-	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Pins: cfg.Pins})
+	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs})
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
-		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies,
+		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.connectCallbacks()
 	return s, s.loadRestore(ctx, cfg.Dir)
+}
+
+// loadInjection reads the secrets of projects and the injections of sandboxes.
+func (s *Server) loadInjection(ctx context.Context, cfg *Config) (err error) {
+	s.Secrets, err = secrets.New(ctx, secrets.Config{
+		Records: cfg.documents("secrets"), Limit: s.Cluster.Limits.MaxOf(cluster.KindSecrets), CheckProject: s.Projects.Check,
+		Changed: func(ctx context.Context, p types.Project, name string) { s.Injection.SecretChanged(ctx, p, name) },
+	})
+	if err != nil {
+		return err
+	}
+	if cfg.Lookup == nil {
+		cfg.Lookup = net.DefaultResolver.LookupNetIP
+	}
+	s.Injection, err = injection.New(ctx, s.Cluster, injection.Config{
+		Bindings: cfg.documents("injections"), Keys: cfg.documents("egress-keys"), Secrets: s.Secrets, Outbound: cfg.Outbound, Lookup: cfg.Lookup,
+	})
+	return err
+}
+
+func (cfg *Config) documents(kind string) cluster.Documents {
+	if cfg.Documents == nil {
+		return nil
+	}
+	return cfg.Documents(kind)
 }
 
 // loadRestore checks for a pending restore. Otherwise it reads which nodes were online, which a backup does not record.
@@ -247,7 +281,7 @@ const pruneEvery = time.Minute
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

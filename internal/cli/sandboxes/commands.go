@@ -1,4 +1,4 @@
-// Package sandboxes implements the CLI commands for sandboxes, templates, snapshots, volumes, storage classes, networks and bundles.
+// Package sandboxes implements the CLI commands for sandboxes, templates, snapshots, volumes, storage classes, networks, secrets and bundles.
 package sandboxes
 
 import (
@@ -13,6 +13,7 @@ type (
 	volumeCommands   struct{ *command.App }
 	templateCommands struct{ *command.App }
 	networkCommands  struct{ *command.App }
+	secretCommands   struct{ *command.App }
 )
 
 // Commands returns the commands of this package.
@@ -21,5 +22,6 @@ func Commands(a *command.App) []*cobra.Command {
 	return []*cobra.Command{
 		sandboxCommands{a}.sandboxCommand(), templates.templateCommand(), templates.snapshotCommand(), templates.bundleCommand(),
 		volumes.volumeCommand(), volumes.storageCommand(), networkCommands{a}.networkCommand(), networkCommands{a}.dnsCommand(),
+		secretCommands{a}.secretCommand(),
 	}
 }

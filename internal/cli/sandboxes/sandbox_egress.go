@@ -22,14 +22,15 @@ import (
 
 // egressFlags are the flags that set outbound rules.
 type egressFlags struct {
-	allow, deny []string
-	noInternet  bool
+	allow, deny, headers []string
+	noInternet           bool
 }
 
 func (f *egressFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&f.noInternet, "no-internet", false, "block outbound connections, except to --allow-out")
 	c.Flags().StringSliceVar(&f.allow, "allow-out", nil, "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
 	c.Flags().StringSliceVar(&f.deny, "deny-out", nil, "deny these `DESTINATIONS`: addresses or ranges")
+	c.Flags().StringArrayVar(&f.headers, "inject", nil, "set a header in HTTPS requests to a host, as `HOST=NAME:VALUE`; the value can contain ${e2b.secrets.NAME} (repeatable)")
 }
 
 // rules returns the rules that the flags describe.
@@ -41,6 +42,18 @@ func (f *egressFlags) rules() (client.EgressRules, error) {
 	if len(r.Allow) > 0 && len(r.Deny) == 0 {
 		return r, &command.UsageError{Err: errors.New("--allow-out alone restricts nothing: add --no-internet to block all other destinations")}
 	}
+	r.Headers = make(map[string]map[string]string)
+	for _, text := range f.headers {
+		host, header, _ := strings.Cut(text, "=")
+		name, value, ok := strings.Cut(header, ":")
+		if !ok {
+			return r, &command.UsageError{Err: errors.New("--inject: expected HOST=NAME:VALUE, such as 'api.example.org=Authorization: Bearer ${e2b.secrets.token}'")}
+		}
+		if r.Headers[host] == nil {
+			r.Headers[host] = make(map[string]string)
+		}
+		r.Headers[host][name] = strings.TrimSpace(value)
+	}
 	return r, nil
 }
 
@@ -49,7 +62,7 @@ func (f *egressFlags) apply(req *client.CreateSandboxRequest) (err error) {
 	if f.noInternet {
 		req.AllowInternet = new(bool)
 	}
-	if len(f.allow)+len(f.deny) > 0 {
+	if len(f.allow)+len(f.deny)+len(f.headers) > 0 {
 		req.Egress, err = f.rules()
 	}
 	return err
@@ -63,7 +76,7 @@ func (sc sandboxCommands) sandboxSetEgress() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set-egress ID",
 		Short: "Replace a running sandbox's outbound rules",
-		Long:  "Replace a running sandbox's outbound rules. Connections that the new rules deny are reset.",
+		Long:  "Replace a running sandbox's outbound rules, injected headers and egress proxy.\nConnections that the new rules deny are reset.",
 		Example: "  cloister sandbox set-egress inx8o7vmx4f993ay4qv0 --no-internet --allow-out pypi.org,files.pythonhosted.org\n" +
 			"  cloister sandbox set-egress inx8o7vmx4f993ay4qv0 --clear",
 		Args:              command.Exactly(1, "one sandbox ID"),
@@ -73,8 +86,8 @@ func (sc sandboxCommands) sandboxSetEgress() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if open == (len(rules.Deny) > 0) {
-				return &command.UsageError{Err: errors.New("specify either rules, with --no-internet or --deny-out, or --clear")}
+			if open == (len(rules.Deny)+len(rules.Headers) > 0) {
+				return &command.UsageError{Err: errors.New("specify either rules, with --no-internet, --deny-out or --inject, or --clear")}
 			}
 			cn, err := sc.Target.Connect()
 			if err != nil {
@@ -100,6 +113,12 @@ func egressRows(w io.Writer, s *client.Sandbox) {
 	}
 	if len(s.Egress.Deny) > 0 {
 		command.Row(w, "deny out", strings.Join(s.Egress.Deny, ", "))
+	}
+	if len(s.Egress.InjectHosts) > 0 {
+		command.Row(w, "inject into", strings.Join(s.Egress.InjectHosts, ", "))
+	}
+	if s.Egress.Proxied {
+		command.Row(w, "egress proxy", "true")
 	}
 }
 

@@ -38,6 +38,8 @@ const (
 	// CodeQuota means that a project's quota is reached, and CodeRateLimited that its creates per minute are. E2B has neither.
 	CodeQuota       = "quota_reached"
 	CodeRateLimited = "rate_limited"
+	// CodeSecretLimit means that a project has reached its limit of secrets.
+	CodeSecretLimit = "secret_limit_reached"
 )
 
 type coded struct {

@@ -82,7 +82,7 @@ func (r Rules) checkHost(ctx context.Context, u *url.URL) error {
 	if err != nil {
 		return nil //nolint:nilerr // only the proxy may be able to resolve the name
 	}
-	if slices.ContainsFunc(found, r.blocks) {
+	if slices.ContainsFunc(found, r.Blocks) {
 		return blockedError(address)
 	}
 	return nil
@@ -117,7 +117,7 @@ func (r Rules) check(address string) error {
 	if err != nil {
 		return fmt.Errorf("address %q: %w", address, err)
 	}
-	if r.blocks(at.Addr()) {
+	if r.Blocks(at.Addr()) {
 		return errdefs.Deniedf("%s", at)
 	}
 	return nil
@@ -126,7 +126,8 @@ func (r Rules) check(address string) error {
 // nat64 returns the IPv6 range that embeds IPv4 addresses (RFC 6052).
 func nat64() netip.Prefix { return netip.MustParsePrefix("64:ff9b::/96") }
 
-func (r Rules) blocks(a netip.Addr) bool {
+// Blocks reports whether an address is blocked. It ignores Allowed.
+func (r Rules) Blocks(a netip.Addr) bool {
 	a = a.Unmap().WithZone("")
 	if nat64().Contains(a) {
 		whole := a.As16()

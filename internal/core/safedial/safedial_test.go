@@ -22,14 +22,14 @@ func TestBlockedAddresses(t *testing.T) {
 		"168.63.129.16": true, "100.100.100.200": true, "192.0.0.192": true, "240.0.0.1": true, "64:ff9b::a83f:8110": true,
 		"192.0.2.1": false, "192.168.1.1": false, "2001:db8::1": false, "64:ff9b::c000:201": false,
 	} {
-		if got := rules.blocks(netip.MustParseAddr(text)); got != refused {
+		if got := rules.Blocks(netip.MustParseAddr(text)); got != refused {
 			t.Errorf("%s blocked: %v", text, got)
 		}
 	}
-	if !(Rules{Guests: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16")}}).blocks(netip.MustParseAddr("198.18.0.2")) {
+	if !(Rules{Guests: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16")}}).Blocks(netip.MustParseAddr("198.18.0.2")) {
 		t.Error("a guest address is not blocked")
 	}
-	if (Rules{}).blocks(netip.MustParseAddr("fd00::1")) {
+	if (Rules{}).Blocks(netip.MustParseAddr("fd00::1")) {
 		t.Error("private IPv6 addresses are blocked although no range is denied")
 	}
 }
@@ -110,7 +110,7 @@ func TestOwnAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, a := range all {
-		if p := netip.MustParsePrefix(a.String()); !(Rules{}).blocks(p.Addr()) {
+		if p := netip.MustParsePrefix(a.String()); !(Rules{}).Blocks(p.Addr()) {
 			t.Errorf("host address %s is not blocked", p)
 		}
 	}

@@ -16,8 +16,9 @@ const (
 	// MaxEgressBytes limits their total length.
 	MaxEgressBytes = 256 << 10
 
-	maxHostName  = 253
-	maxHostLabel = 63
+	maxDNSServers = 10
+	maxHostName   = 253
+	maxHostLabel  = 63
 )
 
 // EgressRules are a sandbox's outbound rules. An entry of Allow takes precedence over Deny, and a destination that matches neither is
@@ -27,6 +28,14 @@ type EgressRules struct {
 	Allow []string `json:"allow,omitempty"`
 	// Deny has addresses and ranges.
 	Deny []string `json:"deny,omitempty"`
+	// DNSServers are addresses that are also allowed while Allow has a name. An empty list that is not nil turns DNS off for those names.
+	DNSServers []string `json:"dns_servers,omitzero"`
+
+	// The remaining fields are the part of the sandbox's Injection that is not confidential. InjectHosts are the canonical patterns of the
+	// hosts that get headers. Proxied means that TCP goes through a proxy. Revision identifies the Injection, and is empty without one.
+	InjectHosts []string `json:"inject_hosts,omitempty"`
+	Proxied     bool     `json:"proxied,omitempty"`
+	Revision    string   `json:"revision,omitempty"`
 }
 
 // NewEgressRules validates the outbound settings of a request. Without internet, the rules also deny AllTraffic. It returns nil if both
@@ -51,6 +60,9 @@ func (r *EgressRules) Check() error {
 		return nil
 	}
 	if err := r.checkSize(); err != nil {
+		return err
+	}
+	if err := checkDNSServers(r.DNSServers); err != nil {
 		return err
 	}
 	for _, entry := range r.Deny {
@@ -84,11 +96,65 @@ func (r *EgressRules) checkSize() error {
 	return nil
 }
 
+// WithDNSServers returns the rules with a list of DNS servers. Without rules, the list has no effect. Errors: ErrInvalid.
+func (r *EgressRules) WithDNSServers(servers []string) (*EgressRules, error) {
+	if err := checkDNSServers(servers); err != nil || r == nil {
+		return nil, err
+	}
+	with := *r
+	with.DNSServers = servers
+	return &with, nil
+}
+
+func checkDNSServers(servers []string) error {
+	if len(servers) > maxDNSServers {
+		return errdefs.Invalidf("%d DNS servers: the limit is %d", len(servers), maxDNSServers)
+	}
+	for _, entry := range servers {
+		if a, err := netip.ParseAddr(entry); err != nil || !a.Is4() || a.IsUnspecified() {
+			return errdefs.Invalidf("invalid DNS server %.80q: expected an IPv4 address", entry)
+		}
+	}
+	return nil
+}
+
+// Allowed returns the allow rules that are in effect: Allow and, if it has a name, DNSServers.
+func (r *EgressRules) Allowed() []string {
+	if len(r.DNSServers) == 0 || !slices.ContainsFunc(r.Allow, isHostPattern) {
+		return r.Allow
+	}
+	return slices.Concat(r.Allow, r.DNSServers)
+}
+
+func isHostPattern(entry string) bool {
+	_, ok := ParseHostPattern(entry)
+	return ok
+}
+
+// NoDNS reports whether the sandbox cannot resolve even its allowed names.
+func (r *EgressRules) NoDNS() bool { return r != nil && r.DNSServers != nil && len(r.DNSServers) == 0 }
+
+// Injects reports whether any host gets headers.
+func (r *EgressRules) Injects() bool { return r != nil && len(r.InjectHosts) > 0 }
+
+// HasProxy reports whether TCP connections go through a proxy.
+func (r *EgressRules) HasProxy() bool { return r != nil && r.Proxied }
+
+// InjectionRevision returns the revision of the sandbox's Injection, or "" if it has none.
+func (r *EgressRules) InjectionRevision() string {
+	if r == nil {
+		return ""
+	}
+	return r.Revision
+}
+
 // DeniesAll reports whether the rules deny every destination that they do not allow.
 func (r *EgressRules) DeniesAll() bool { return r != nil && slices.Contains(r.Deny, AllTraffic) }
 
 // NeedFilter reports whether the rules differ from having no internet access. Nodes of earlier versions can enforce only that.
-func (r *EgressRules) NeedFilter() bool { return r != nil && (len(r.Allow) > 0 || !r.DeniesAll()) }
+func (r *EgressRules) NeedFilter() bool {
+	return r != nil && (len(r.Allow) > 0 || !r.DeniesAll() || r.Revision != "")
+}
 
 // HasInternet reports whether the sandbox may reach the destinations that no rule names.
 func (b *Sandbox) HasInternet() bool {
@@ -125,6 +191,12 @@ func ParseHostPattern(entry string) (string, bool) {
 		name = "*." + name
 	}
 	return name, ok
+}
+
+// PatternCovers reports whether outer matches every name that inner matches. Both are canonical.
+func PatternCovers(outer, inner string) bool {
+	suffix, wildcard := strings.CutPrefix(outer, "*")
+	return outer == inner || wildcard && strings.HasSuffix(inner, suffix)
 }
 
 // ParseHostName returns a host name in lower case and without a final dot. It rejects IP addresses, and any byte other than ASCII letters,

@@ -90,6 +90,8 @@ type Sandbox struct {
 	Engine Engine `json:"engine,omitempty"`
 	// EngineVersion is the gVisor version that it last ran on; empty in records of 0.1 and 0.2. See GVisor.
 	EngineVersion string `json:"engine_version,omitempty"`
+	// Resumes counts how often it was resumed. Nodes of 0.1 and 0.2 do not count.
+	Resumes int64 `json:"resumes,omitempty"`
 }
 
 // minWakeTimeout is the minimum timeout after an auto-resume.

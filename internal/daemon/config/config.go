@@ -5,8 +5,10 @@
 package config
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net/netip"
+	"os"
 	"reflect"
 	"time"
 
@@ -127,6 +129,7 @@ type Config struct {
 	MemberAddr    string   `name:"member-addr" help:":PORT (UDP and TCP) for gossip between hosts that share a launch token; opened only on hosts started with cloister launch"`
 	OutboundHosts []string `name:"outbound-hosts" help:"HOST or HOST:PORT of registries and webhook endpoints that non-admin callers may use even though they are on this host or in a network-deny range"`
 	Resolvers     []string `name:"resolvers" help:"IPv4 addresses of the DNS servers for sandboxes; default: those of the host"`
+	EgressCAFile  string   `name:"egress-ca-file" help:"PEM file with CAs that verify hosts with injected headers, in addition to the CAs of the node's host"`
 
 	OIDCIssuer          string   `name:"oidc-issuer" group:"Users" help:"issuer URL of the OpenID Connect provider for single sign-on"`
 	OIDCClientID        string   `name:"oidc-client-id" help:"OIDC client ID for the CLI; register it as a native client"`
@@ -240,6 +243,21 @@ func (c *Config) register(fs *pflag.FlagSet) {
 			panic(fmt.Sprintf("config: setting %s has a type without flag support", name))
 		}
 	}
+}
+
+// EgressRoots returns the certificates in EgressCAFile, or "" if it is not set.
+func (c *Config) EgressRoots() (string, error) {
+	if c.EgressCAFile == "" {
+		return "", nil
+	}
+	roots, err := os.ReadFile(c.EgressCAFile)
+	if err != nil {
+		return "", fmt.Errorf("egress-ca-file: %w", err)
+	}
+	if !x509.NewCertPool().AppendCertsFromPEM(roots) {
+		return "", fmt.Errorf("egress-ca-file %s: expected certificates in PEM format", c.EgressCAFile)
+	}
+	return string(roots), nil
 }
 
 // ResolverAddrs returns Resolvers as addresses; Load has checked them.

@@ -82,6 +82,7 @@ func TestErrorsNameValueAndRemedy(t *testing.T) {
 		{"one of two TLS files", []string{"--tls-cert", "a.pem"}, "", []string{"both or neither"}},
 		{"level", []string{"--log-level", "loud"}, "", []string{"loud", "debug"}},
 		{"pool", []string{"--pool-min", "9", "--pool-max", "3"}, "", []string{"pool-max 3"}},
+		{"egress CAs", []string{"--egress-ca-file", "/dev/null"}, "", []string{"PEM"}},
 		{"resolver", []string{"--resolvers", "127.0.0.53"}, "", []string{"127.0.0.53"}},
 		{"cluster port", []string{"--cluster-addr", "3003"}, "", []string{`"3003"`, ":3003"}},
 		{"advertised without a host", []string{"--cluster-advertise", ":3003"}, "", []string{"cluster-advertise", "HOST:PORT"}},

@@ -149,6 +149,9 @@ func (c *Config) validateNetwork() error {
 		errs = append(errs, fmt.Errorf("network-range %q: expected a private IPv4 range of /12 to /24, such as 10.231.0.0/16", c.NetworkRange))
 	}
 	errs = append(errs, c.validateOverlay())
+	if _, err := c.EgressRoots(); err != nil {
+		errs = append(errs, err)
+	}
 	for _, r := range c.Resolvers {
 		if a, err := netip.ParseAddr(r); err != nil || !a.Is4() || a.IsLoopback() {
 			errs = append(errs, fmt.Errorf("resolvers: %q: expected IPv4 addresses that sandboxes can reach, not loopback", r))

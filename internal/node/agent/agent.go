@@ -29,14 +29,14 @@ type Agent struct {
 	networks         // serves the overlay network RPCs
 	*registry
 
-	artifacts *artifacts
-	guests    *guests
-	pools     *pools
-	saver     *saver
-	mover     *mover
-	creator   *creator
-	egressLog egressLog
-	servers   []*reporter // the first is the primary
+	artifacts    *artifacts
+	guests       *guests
+	pools        *pools
+	saver        *saver
+	mover        *mover
+	creator      *creator
+	egressFilter egressFilter
+	servers      []*reporter // the first is the primary
 
 	pressure          warmpool.Gauge
 	used              *meter
@@ -83,7 +83,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 		clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}
-	a := &Agent{registry: rg, networks: d.Network, egressLog: d.EgressLog, used: &meter{dir: cfg.ScratchDir}}
+	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{dir: cfg.ScratchDir}}
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts, Free: cfg.VolumeFreeBytes, Bucket: d.Bucket, Log: d.Logger,
 	})

@@ -127,6 +127,10 @@ func (s *buildSandbox) Within(ctx context.Context) (inner context.Context, done 
 	return s.in.interruptible(ctx)
 }
 
+func (s *buildSandbox) TrustEgressCA(ctx context.Context) error {
+	return s.a.guests.trustEgressCA(ctx, s.in)
+}
+
 func (s *buildSandbox) ExitError() error { return s.in.exitError() }
 
 func (s *buildSandbox) Dial(ctx context.Context) (net.Conn, error) {

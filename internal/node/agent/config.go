@@ -120,8 +120,8 @@ type Deps struct {
 	Engine  engine.Engine
 	Network network
 	Images  images
-	// EgressLog may be nil, and then sandboxes have empty egress logs.
-	EgressLog egressLog
+	// EgressFilter may be nil, and then sandboxes have empty egress logs.
+	EgressFilter egressFilter
 	// Snapshots stores checkpoints. The Agent calls its Recover.
 	Snapshots checkpoints
 	Server    nodev1connect.NodeServiceClient

@@ -36,8 +36,9 @@ type networkActivity interface {
 	AwaitWanted(ctx context.Context) []types.SandboxID
 }
 
-// egressLog stores the decisions on the outbound traffic of sandboxes.
-type egressLog interface {
+// egressFilter logs the outbound traffic of sandboxes, and injects headers into it.
+type egressFilter interface {
+	SetCredentials(ctx context.Context, id types.SandboxID, c *types.EgressCredentials) error
 	// Read returns up to limit entries after the given time, oldest first.
 	Read(id types.SandboxID, after time.Time, limit int) ([]types.EgressEntry, error)
 }

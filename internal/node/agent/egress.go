@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/journal"
@@ -37,6 +39,12 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 	if r.State != types.StateRunning || !in.alive() {
 		return in.stateError(&r)
 	}
+	if rules.Injects() && !r.Egress.Injects() {
+		// A guest that does not respond must not prevent stricter rules. It then rejects the filter's certificates.
+		if err := a.guests.trustEgressCA(ctx, in); err != nil {
+			r.Append(journal.Line{Time: now(), Level: "warn", Message: "egress CA not installed: " + err.Error()})
+		}
+	}
 	ctx, before := context.WithoutCancel(ctx), policyOf(&r)
 	r.AllowInternet, r.Egress = rules == nil, rules
 	r.Generation++
@@ -51,12 +59,49 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 	return nil
 }
 
+// trustEgressCA adds the egress CA to a running guest's trust store.
+func (gs *guests) trustEgressCA(ctx context.Context, in *instance) error {
+	const timeout = 5 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	ca, _ := gs.egressCA.Load().(string)
+	if ca == "" { // the server runs an earlier version
+		return nil
+	}
+	r := in.record()
+	_, token, tokenErr := gs.settingsFor(&r)
+	body, err := json.Marshal(map[string]string{"caBundle": ca})
+	if err := errors.Join(tokenErr, err); err != nil {
+		return err
+	}
+	g, err := gs.connectGuest(ctx, in)
+	if err != nil {
+		return err
+	}
+	defer g.close()
+	return postInit(ctx, g, token, body)
+}
+
+// SetEgressCredentials passes the values of a sandbox's injection to the egress filter.
+func (a *Agent) SetEgressCredentials(ctx context.Context, req *agentv1.SetEgressCredentialsRequest) (*agentv1.SetEgressCredentialsResponse, error) {
+	var c types.EgressCredentials
+	err := json.Unmarshal(req.GetCredentials(), &c)
+	if err == nil && a.egressFilter != nil {
+		c.Expires = now().Add(types.EgressCredentialsTTL)
+		err = a.egressFilter.SetCredentials(ctx, types.SandboxID(req.GetId()), &c)
+	}
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	return &agentv1.SetEgressCredentialsResponse{}, nil
+}
+
 // EgressLog returns the decisions on a sandbox's outbound traffic, oldest first.
 func (a *Agent) EgressLog(_ context.Context, req *agentv1.EgressLogRequest) (*agentv1.EgressLogResponse, error) {
 	in, err := a.visible(req.GetId())
 	var entries []types.EgressEntry
-	if err == nil && a.egressLog != nil {
-		entries, err = a.egressLog.Read(in.id, wire.TimeFromWire(req.GetAfter()), min(int(req.GetLimit()), types.MaxEgressEntries))
+	if err == nil && a.egressFilter != nil {
+		entries, err = a.egressFilter.Read(in.id, wire.TimeFromWire(req.GetAfter()), min(int(req.GetLimit()), types.MaxEgressEntries))
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

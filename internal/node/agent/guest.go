@@ -198,6 +198,7 @@ type initBody struct {
 	Hosts          map[string]string `json:"hosts,omitempty"`
 	SandboxID      string            `json:"sandboxId,omitempty"`
 	TemplateID     string            `json:"templateId,omitempty"`
+	CABundle       string            `json:"caBundle,omitempty"`
 }
 
 // identityOf returns the settings that do not depend on who claims the sandbox. Each of them makes the guest agent write files.
@@ -250,6 +251,9 @@ func (gs *guests) settingsFor(r *journal.Record) (b initBody, known string, err 
 	}
 	if r.Address != "" { // peers must reach a server that binds to the host name
 		b.Hosts = map[string]string{string(r.ID): r.Network.GuestAddr.String()}
+	}
+	if r.Egress.Injects() {
+		b.CABundle, _ = gs.egressCA.Load().(string)
 	}
 	if r.Secure {
 		if b.AccessToken, err = gs.token(r); err != nil {

@@ -58,6 +58,9 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	if err := a.takeSecret(ctx, resp.GetTokenSecret()); err != nil {
 		return nil, err
 	}
+	if a.primary {
+		a.guests.egressCA.Store(resp.GetEgressCa())
+	}
 	if a.primary && a.guests.sentries != nil {
 		a.guests.sentries.Trust(resp.GetTrustedSentries())
 	}

@@ -191,6 +191,9 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 	old, at := r.Checkpoint, now()
 	r.State, r.Checkpoint, r.Deadline, r.RollingBack, r.Guarded = types.StateRunning, "", time.Time{}, false, false
 	r.PausedAt, r.PausedKind, r.PausedBytes, r.Reason = time.Time{}, "", 0, ""
+	if change == "resumed" {
+		r.Resumes++
+	}
 	r.Generation++
 	r.Append(journal.Line{Time: at, Level: "info", Message: changeMessages[change]})
 	if err := sv.put(ctx, in, r, journal.Change{Type: change, Time: at, Sandbox: r.Sandbox}); err != nil {

@@ -30,6 +30,7 @@ type guests struct {
 	limiter    *startLimiter
 	volumes    *volume.Manager
 	secret     atomic.Pointer[[]byte] // nil until it is known
+	egressCA   atomic.Value           // the certificate as a PEM string, once it is known
 	sentryPool warmpool.SentryPool
 	used       *cputime.Meter
 	// sentries may be nil.

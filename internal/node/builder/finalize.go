@@ -82,7 +82,10 @@ func (r *run) startAndSave(ctx context.Context) (*agentv1.Checkpoint, error) {
 	defer r.closeSandbox()
 	sctx, done := r.sandbox.Within(ctx)
 	defer done()
-	err := r.startUp(sctx)
+	err := r.sandbox.TrustEgressCA(sctx) // many programs load their roots only once
+	if err == nil {
+		err = r.startUp(sctx)
+	}
 	if err == nil {
 		r.agent.close() // open connections would not survive the checkpoint
 		var saved *agentv1.Checkpoint

@@ -52,6 +52,8 @@ type Sandbox interface {
 	ExitError() error
 	// Dial connects to the guest agent.
 	Dial(ctx context.Context) (net.Conn, error)
+	// TrustEgressCA adds the cluster's egress CA to the guest's trust store.
+	TrustEgressCA(ctx context.Context) error
 	// SaveLayer writes the changes since the last call to an archive in dir, and returns its path.
 	SaveLayer(ctx context.Context, dir string) (archive string, err error)
 	// SaveMemory saves the sandbox with its processes, as the checkpoint id.

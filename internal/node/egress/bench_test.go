@@ -91,3 +91,25 @@ func BenchmarkUpdate(b *testing.B) {
 		return float64(time.Since(start).Microseconds())
 	})
 }
+
+// BenchmarkRequest measures an HTTPS request on an open connection, without rules and with an injected header.
+func BenchmarkRequest(b *testing.B) {
+	l := newLab(b)
+	direct, err := l.guest(nil).open(webAddr, "443", "a.test")
+	must(b, err)
+	g := l.guest(nil)
+	g.inject(only("a.test"), keys("a.test", "1"))
+	conns, samples := map[string]net.Conn{"none": direct, "decrypted": g.https("a.test")}, make(map[string][]time.Duration)
+	for b.Loop() {
+		for name, c := range conns {
+			start := time.Now()
+			_, err := get(c, "a.test", "/")
+			samples[name] = append(samples[name], time.Since(start))
+			must(b, err)
+		}
+	}
+	for name, all := range samples {
+		slices.Sort(all)
+		b.ReportMetric(float64(all[len(all)/2].Microseconds()), name+"-µs")
+	}
+}

@@ -95,3 +95,22 @@ func TestDNSResponses(t *testing.T) {
 		}
 	}
 }
+
+func TestDNSServers(t *testing.T) {
+	l := newLab(t)
+	with := func(allow string, servers ...string) *guest {
+		rules, err := only(allow).WithDNSServers(append([]string{}, servers...))
+		must(t, err)
+		return l.guest(rules)
+	}
+	q := new(dns.Msg).SetQuestion("b.test.", dns.TypeA)
+	_, err := with(webAddr, otherResolver).exchange("tcp", otherResolver, q)
+	wantCut(t, "a listed server without an allowed name", err)
+	none := with("a.test")
+	none.query("udp", "a.test", dns.TypeA, dns.RcodeRefused)
+	l.wantNotReceived("query")
+	none.wantName("a.test")
+	_, err = with("a.test", otherResolver).exchange("udp", otherResolver, q)
+	must(t, err)
+	l.wantReceived("query b.test. at " + otherResolver)
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/core/issuer"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
@@ -121,7 +122,7 @@ func (l *lab) newNode() *Node {
 	must(l.tb, err)
 	return New(Config{
 		Network: between, Dir: l.dir + "/egress", Program: l.program, Knows: func(types.SandboxID) bool { return true },
-		Settings: filter.Settings{Resolvers: resolvers, Blocked: []netip.Prefix{denied, netip.MustParsePrefix(guestRange)}},
+		Settings: filter.Settings{Roots: l.rootPEM, Resolvers: resolvers, Blocked: []netip.Prefix{denied, netip.MustParsePrefix(guestRange)}},
 	})
 }
 
@@ -163,6 +164,8 @@ type guest struct {
 	lab    *lab
 	ns     netns.NsHandle
 	policy guestnet.Policy
+	// ca is the egress CA, once the guest has injected headers.
+	ca *issuer.CA
 }
 
 // only returns rules that allow nothing but the given destinations.

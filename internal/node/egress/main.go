@@ -142,6 +142,8 @@ func (c *controller) handle(req *request) response {
 		c.readyOnce.Do(func() { close(c.ready) })
 	case req.Put != nil:
 		c.filter.Put(*req.Put)
+	case req.Credentials != nil:
+		c.filter.SetCredentials(req.Credentials.Guest, req.Credentials.Values)
 	case req.Remove.IsValid():
 		c.filter.Remove(req.Remove)
 	case req.Log != nil:

@@ -80,6 +80,11 @@ func (n *Node) SetPolicy(ctx context.Context, id types.SandboxID, p guestnet.Pol
 	return n.Node.SetPolicy(ctx, id, p)
 }
 
+// SetCredentials gives the filter the values of a sandbox's injection. It ignores them unless the sandbox has rules of their revision.
+func (n *Node) SetCredentials(ctx context.Context, id types.SandboxID, c *types.EgressCredentials) error {
+	return n.filter.setCredentials(ctx, id, c)
+}
+
 // Adopt takes over the network of a running sandbox. The filter receives its rules in Sweep. See guestnet.Manager.
 func (n *Node) Adopt(ctx context.Context, a guestnet.Attachment, p guestnet.Policy) error {
 	err := n.Node.Adopt(ctx, a, p)

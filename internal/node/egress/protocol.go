@@ -11,7 +11,7 @@ import (
 // The daemon controls the filter through a Unix socket. The filter first sends one byte, protocolVersion, with its sockets attached. It then
 // answers each request, a line of JSON, with one response. A daemon replaces a filter of another protocol version immediately, so raise the
 // version for any change that an earlier filter must not ignore.
-const protocolVersion = 1
+const protocolVersion = 2
 
 // The entries of the package's directory.
 const (
@@ -24,10 +24,17 @@ func outputPath(dir string) string { return filepath.Join(dir, "filter.log") }
 
 // request sets at most one field. An empty request only asks for the response.
 type request struct {
-	Reset  *state        `json:"reset,omitempty"`
-	Put    *filter.Guest `json:"put,omitempty"`
-	Remove netip.Addr    `json:"remove,omitzero"`
-	Log    *query        `json:"log,omitempty"`
+	Reset       *state        `json:"reset,omitempty"`
+	Put         *filter.Guest `json:"put,omitempty"`
+	Credentials *credentials  `json:"credentials,omitempty"`
+	Remove      netip.Addr    `json:"remove,omitzero"`
+	Log         *query        `json:"log,omitempty"`
+}
+
+// credentials are new values for a sandbox whose rules are unchanged.
+type credentials struct {
+	Guest  netip.Addr               `json:"guest"`
+	Values *types.EgressCredentials `json:"values"`
 }
 
 // query is a DNS query that the daemon has decided on, because the sandbox is in a network.

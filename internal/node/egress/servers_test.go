@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"log/slog"
@@ -31,6 +32,8 @@ type servers struct {
 	tb      testing.TB
 	outside netns.NsHandle
 	roots   *x509.CertPool
+	rootPEM string
+	config  *tls.Config
 	ttl     atomic.Int32 // of DNS records, in seconds
 
 	mu       sync.Mutex
@@ -47,6 +50,7 @@ func startServers(tb testing.TB, outside netns.NsHandle) *servers {
 	must(tb, err)
 	defer func() { _ = host.Close() }()
 	config := s.tlsConfig()
+	s.config = config.Clone()
 	for _, ns := range []netns.NsHandle{outside, host} {
 		web := &http.Server{
 			Handler: http.HandlerFunc(s.serveWeb), TLSConfig: config, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
@@ -102,6 +106,7 @@ func (s *servers) tlsConfig() *tls.Config {
 	must(s.tb, err)
 	s.roots = x509.NewCertPool()
 	s.roots.AddCert(leaf)
+	s.rootPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	return &tls.Config{NextProtos: []string{"h2", "http/1.1"}, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 }
 
@@ -146,10 +151,17 @@ func (s *servers) wantNotReceived(texts ...string) {
 func (s *servers) serveWeb(w http.ResponseWriter, r *http.Request) {
 	at := r.Context().Value(http.LocalAddrContextKey)
 	s.record("%s %s %s%s at %s", r.Proto, r.Method, r.Host, r.RequestURI, at)
+	if key := r.Header["Key"]; key != nil {
+		s.record("key %s for %s %s %s%s", key, r.Proto, r.Method, r.Host, r.RequestURI)
+	}
 	control := http.NewResponseController(w)
 	switch r.URL.Path {
 	case "/headers":
 		_ = r.Header.Write(w)
+	case "/redirect":
+		http.Redirect(w, r, "https://b.test/redirected", http.StatusFound)
+	case "/empty": // as an error of gRPC
+		w.Header()["Content-Length"] = nil
 	case "/bytes":
 		n, _ := strconv.Atoi(r.URL.RawQuery)
 		w.Header().Set("Content-Length", r.URL.RawQuery)

@@ -59,10 +59,13 @@ func (s *supervisor) idle() bool {
 	return len(s.guests) == 0
 }
 
-// expect records a sandbox's rules without sending them.
+// expect records a sandbox's rules without sending them. The sandbox retains the credentials that fit them.
 func (s *supervisor) expect(g filter.Guest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if c := s.guests[g.ID].Credentials; c != nil && c.Revision == g.Rules.InjectionRevision() {
+		g.Credentials = c
+	}
 	s.guests[g.ID] = g
 }
 
@@ -78,6 +81,23 @@ func (s *supervisor) put(ctx context.Context, g filter.Guest) error {
 		return errdefs.Unavailablef("start the egress filter for sandbox %s: %v", g.ID, err)
 	}
 	return nil
+}
+
+// setCredentials returns once no filter has the sandbox's earlier credentials. It retains the new ones for the next filter.
+func (s *supervisor) setCredentials(ctx context.Context, id types.SandboxID, c *types.EgressCredentials) error {
+	s.opMu.Lock()
+	defer s.opMu.Unlock()
+	s.mu.Lock()
+	g, fits := s.guests[id]
+	if fits = fits && g.Rules.InjectionRevision() == c.Revision; fits {
+		g.Credentials = c
+		s.guests[id] = g
+	}
+	s.mu.Unlock()
+	if !fits || s.send(ctx, &request{Credentials: &credentials{g.Address, c}}) {
+		return nil
+	}
+	return s.connect(ctx)
 }
 
 // remove returns once no filter serves the sandbox.

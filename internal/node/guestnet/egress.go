@@ -79,9 +79,10 @@ func newPermit(guest netip.Addr, p Policy) permit {
 		return permit{guest: guest, Policy: p}
 	}
 	p.AllowInternet = false
-	allow, deny := ranges(p.Rules.Allow), ranges(p.Rules.Deny)
+	entries := p.Rules.Allowed()
+	allow, deny := ranges(entries), ranges(p.Rules.Deny)
 	denied := without(spans(deny), spans(allow))
-	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, denied), named: len(allow) < len(p.Rules.Allow)}
+	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, denied), named: len(allow) < len(entries)}
 }
 
 // ranges returns the entries of a list that are addresses or ranges.
@@ -138,6 +139,7 @@ func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) 
 		return err
 	}
 	return errors.Join(err, toggle(setRuled, before.Rules != nil, now.Rules != nil), toggle(setNamed, before.named, now.named),
+		toggle(setInjected, before.Rules.Injects(), now.Rules.Injects()), toggle(setProxied, before.Rules.HasProxy(), now.Rules.HasProxy()),
 		f.syncPermitted(c, link, before.permitted, now.permitted))
 }
 

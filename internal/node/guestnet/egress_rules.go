@@ -16,9 +16,11 @@ import (
 // The names of the sets and chains for outbound rules. In addition, each link whose rules permit any address has a set and a chain that are
 // named after it.
 const (
-	setRuled   = "ruled"   // links with outbound rules
-	setNamed   = "named"   // those of them with rules by name
-	setPermits = "permits" // link -> the chain that accepts connections to its permitted addresses
+	setRuled    = "ruled"    // links with outbound rules
+	setNamed    = "named"    // those of them with rules by name
+	setInjected = "injected" // those whose HTTPS connections all go to the filter
+	setProxied  = "proxied"  // those whose TCP connections all go to the filter
+	setPermits  = "permits"  // link -> the chain that accepts connections to its permitted addresses
 	// The token buckets of each link.
 	setAllowedRate = "allowed_rate"
 	setDeniedRate  = "denied_rate"
@@ -46,6 +48,8 @@ func (r ruleSet) egressSets() []*nftables.Set {
 	out := []*nftables.Set{
 		{Table: t, Name: setRuled, KeyType: ifname},
 		{Table: t, Name: setNamed, KeyType: ifname},
+		{Table: t, Name: setInjected, KeyType: ifname},
+		{Table: t, Name: setProxied, KeyType: ifname},
 		{Table: t, Name: setPermits, KeyType: ifname, IsMap: true, DataType: nftables.TypeVerdict},
 	}
 	for _, name := range []string{setAllowedRate, setDeniedRate, setQueryRate} {
@@ -74,8 +78,8 @@ func (r ruleSet) egressChains() []chain {
 	}
 }
 
-// divert redirects to the egress filter what no address rule permits and a name could: DNS queries, and HTTP and TLS connections. If the
-// filter is not running, nothing accepts these connections.
+// divert redirects to the egress filter what no address rule permits and a name could: DNS queries, and HTTP and TLS connections. It also
+// redirects what may need headers or a proxy. If the filter is not running, nothing accepts these connections.
 func (r ruleSet) divert() [][]expr.Any {
 	at, accept := r.plan.filter(), verdict(expr.VerdictAccept)
 	named := lookup(expr.MetaKeyIIFNAME, setNamed, false)
@@ -84,6 +88,9 @@ func (r ruleSet) divert() [][]expr.Any {
 		out = append(out, rule(r.toOverlay(), accept))
 	}
 	return slices.Concat(out, r.openRule(), [][]expr.Any{
+		rule(proxied(), r.toResolver(unix.IPPROTO_TCP), redirect(at.DNS)),
+		rule(proxied(), ipv4(expr.CmpOpEq), protocolIs(unix.IPPROTO_TCP), redirect(at.TLS)),
+		rule(injected(), ipv4(expr.CmpOpEq), toPort(unix.IPPROTO_TCP, 443), redirect(at.TLS)),
 		permits(expr.MetaKeyIIFNAME),
 		rule(r.toResolver(unix.IPPROTO_UDP), redirect(at.DNS)),
 		rule(r.toResolver(unix.IPPROTO_TCP), redirect(at.DNS)),
@@ -113,7 +120,16 @@ func (r ruleSet) forwardOut() [][]expr.Any {
 	if !r.egress {
 		return [][]expr.Any{open, rule(own, verdict(expr.VerdictDrop))}
 	}
-	return [][]expr.Any{open, rule(own, permits(expr.MetaKeyIIFNAME)), rule(own, refuse())}
+	return [][]expr.Any{
+		open,
+		// Connections from before a change, and QUIC, would bypass the filter.
+		rule(proxied(), protocolIs(unix.IPPROTO_TCP), refuse()),
+		rule(proxied(), toPort(unix.IPPROTO_UDP, 443), refuse()),
+		rule(injected(), toPort(unix.IPPROTO_TCP, 443), refuse()),
+		rule(injected(), toPort(unix.IPPROTO_UDP, 443), refuse()),
+		rule(own, permits(expr.MetaKeyIIFNAME)),
+		rule(own, refuse()),
+	}
 }
 
 // forwardIn decides on the responses from the outside, so that a peer cannot keep sending on a connection that was cut.
@@ -158,6 +174,10 @@ func permits(link expr.MetaKey) []expr.Any {
 }
 
 func ruled() []expr.Any { return lookup(expr.MetaKeyIIFNAME, setRuled, false) }
+
+func injected() []expr.Any { return lookup(expr.MetaKeyIIFNAME, setInjected, false) }
+
+func proxied() []expr.Any { return lookup(expr.MetaKeyIIFNAME, setProxied, false) }
 
 func refuse() []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainRefuse}}

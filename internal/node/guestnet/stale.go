@@ -104,14 +104,14 @@ func (f *firewall) gone(addresses map[netip.Addr]struct{}) map[netip.Addr]bool {
 
 // denies returns a function that reports whether a connection belongs to one of the guests and is denied. It uses the rules at the time of
 // its call, because the connection may be newer than the change that caused the check.
-func (f *firewall) denies(guests []netip.Addr) func(flow) bool {
+func (f *firewall) denies(guests []netip.Addr) func(c flow, tcp bool) bool {
 	links := make(map[netip.Addr]string, len(guests))
 	for _, a := range guests {
 		if index, err := f.rules.plan.indexOf(a); err == nil {
 			links[a] = f.rules.plan.link(index)
 		}
 	}
-	return func(c flow) bool {
+	return func(c flow, tcp bool) bool {
 		link, listed := links[c.guest.Addr()]
 		if !listed {
 			return false
@@ -123,7 +123,8 @@ func (f *firewall) denies(guests []netip.Addr) func(flow) bool {
 			return false
 		}
 		_, ok := spanAt(p.permitted, addrNumber(c.peer.Addr()))
-		return !ok && !slices.ContainsFunc(r.exposure.Openings, func(o Opening) bool { return o.To == c.peer })
+		bypasses := tcp && (p.Rules.HasProxy() || p.Rules.Injects() && c.peer.Port() == 443)
+		return (!ok || bypasses) && !slices.ContainsFunc(r.exposure.Openings, func(o Opening) bool { return o.To == c.peer })
 	}
 }
 
@@ -131,7 +132,7 @@ func (f *firewall) denies(guests []netip.Addr) func(flow) bool {
 type staleFilter struct {
 	plan   plan
 	gone   map[netip.Addr]bool // has all stale addresses
-	denies func(flow) bool
+	denies func(c flow, tcp bool) bool
 	found  map[int]flows
 }
 
@@ -141,7 +142,7 @@ func (s *staleFilter) MatchConntrackFlow(entry *netlink.ConntrackFlow) (remove b
 		own, other := flowOf(sides[0]), flowOf(sides[1])
 		gone, stale := s.gone[other.guest.Addr()]
 		// The egress filter resets the connections that were redirected to it.
-		if sides[0] == &entry.Forward && own.peer == other.guest && s.denies(own) {
+		if sides[0] == &entry.Forward && own.peer == other.guest && s.denies(own, sides[0].Protocol == unix.IPPROTO_TCP) {
 			gone, stale = true, true
 		}
 		if !stale {

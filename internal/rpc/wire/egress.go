@@ -12,15 +12,21 @@ func EgressToWire(r *types.EgressRules) *agentv1.EgressRules {
 	if r == nil {
 		return nil
 	}
-	return &agentv1.EgressRules{Allow: r.Allow, Deny: r.Deny}
+	return &agentv1.EgressRules{Allow: r.Allow, Deny: r.Deny, DnsServers: r.DNSServers, NoDns: r.NoDNS(), InjectHosts: r.InjectHosts, Proxied: r.Proxied, Revision: r.Revision}
 }
 
 // EgressFromWire decodes outbound rules. It returns nil if there are none.
 func EgressFromWire(w *agentv1.EgressRules) *types.EgressRules {
-	if len(w.GetAllow())+len(w.GetDeny()) == 0 {
+	if len(w.GetAllow())+len(w.GetDeny()) == 0 && w.GetRevision() == "" {
 		return nil
 	}
-	return &types.EgressRules{Allow: w.GetAllow(), Deny: w.GetDeny()}
+	r := &types.EgressRules{
+		Allow: w.GetAllow(), Deny: w.GetDeny(), DNSServers: w.GetDnsServers(), InjectHosts: w.GetInjectHosts(), Proxied: w.GetProxied(), Revision: w.GetRevision(),
+	}
+	if w.GetNoDns() {
+		r.DNSServers = []string{}
+	}
+	return r
 }
 
 // EgressLogToWire encodes the entries of an egress log.

@@ -55,7 +55,7 @@ func SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, erro
 		FirstTimeout: w.GetFirstTimeout().AsDuration(), Ports: PortsFromWire(w.GetPorts()),
 		AgentToken: w.GetAgentToken(), Project: types.ParseProject(Intern(w.GetProject())),
 		Volumes: MountsFromWire(w.GetVolumes()), Address: w.GetNetworkAddress(), Engine: types.Engine(Intern(w.GetEngine())),
-		EngineVersion: Intern(w.GetEngineVersion()), Egress: EgressFromWire(w.GetEgress()),
+		EngineVersion: Intern(w.GetEngineVersion()), Egress: EgressFromWire(w.GetEgress()), Resumes: w.GetResumes(),
 	}, nil
 }
 
@@ -72,6 +72,6 @@ func SandboxToWire(s *types.Sandbox) *agentv1.Sandbox {
 		AutoResume: s.AutoResume, Timeout: DurationToWire(s.Timeout), IdleTimeout: s.IdleTimeout,
 		FirstTimeout: DurationToWire(s.FirstTimeout), Ports: PortsToWire(s.Ports), AgentToken: s.AgentToken, Project: string(s.Project),
 		Volumes: MountsToWire(s.Volumes), NetworkAddress: s.Address, Engine: string(s.Engine), EngineVersion: s.EngineVersion,
-		Egress: EgressToWire(s.Egress),
+		Egress: EgressToWire(s.Egress), Resumes: s.Resumes,
 	}
 }

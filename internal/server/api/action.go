@@ -45,7 +45,7 @@ func actionOf(pattern string, need rbac.Permissions) rbac.Action {
 		return a
 	case method == http.MethodGet && need != rbac.UseProject:
 		a.Verb = rbac.See
-	case last == "tags", method == http.MethodPut, method == http.MethodPatch:
+	case last == "tags", pattern == "POST /secrets/{id}", method == http.MethodPut, method == http.MethodPatch:
 		a.Verb = "change"
 	case last == "builds", last == "plan", last == "fork":
 		a.Verb = "create"

@@ -115,7 +115,7 @@ func routes(cfg Config) []httpio.Route {
 		{Method: "GET", Path: "/console", Handle: adapt(http.RedirectHandler(console.Root, http.StatusFound)), Permission: rbac.Public, Summary: "Redirect to the console."},
 		{Method: "GET", Path: console.Root + "{page...}", Handle: adapt(console.Handler()), Permission: rbac.Public, Summary: "The console."},
 	}
-	own = append(own, e2bLogin(cfg)...)
+	own = slices.Concat(own, e2bLogin(cfg), discoveryRoutes(cfg.Server.Injection))
 	if page := cfg.MetricsPage; page != nil {
 		own = append(own, httpio.Route{Method: "GET", Path: "/metrics", Handle: adapt(page), Permission: rbac.ViewCluster, Summary: "Prometheus metrics."})
 	}

@@ -40,6 +40,8 @@ var limits = map[string]limitTest{
 	"POST /v1/volumes":                       reaches("limit of 3 volumes", 3, nil),
 	"POST /volumes":                          reaches("limit of 3 volumes", 3, nil),
 	"PATCH /v1/volumes/{id}":                 reaches("GiB disk", 20, limitDiskTo20GiB),
+	"POST /secrets":                          reaches("secret_limit_reached", 3, nil),
+	"POST /v1/secrets":                       reaches("limit of 3 secrets", 3, nil),
 	"POST /v1/networks":                      reaches("limit of 3 networks", 3, nil),
 	"PATCH /v1/networks/{name}":              reaches("the limit is 256", 257, nil),
 	"POST /v1/vms":                           reaches("limit of 3 VMs", 3, nil),

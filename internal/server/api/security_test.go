@@ -59,9 +59,9 @@ var effects = map[effect][]string{
 		"GET /templates/{id}/builds/{build}/status", "GET /templates/{id}/builds/{build}/logs", "GET /teams", "GET /teams/{id}/metrics", "GET /teams/{id}/metrics/max",
 		"GET /v1/keys", "GET /v1/keys/{id}", "GET /api-keys", "GET /v1/own/keys", "GET /v1/sessions", "GET /v1/users", "GET /v1/users/{name}", "GET /v1/users/{name}/access",
 		"GET /v1/webhooks", "GET /v1/webhooks/{id}", "GET /v1/webhooks/{id}/deliveries",
+		"GET /secrets", "GET /secrets/{id}", "GET /v1/secrets", "GET /v1/secrets/{id}", "GET /.well-known/openid-configuration", "GET /.well-known/jwks.json",
 		// Not implemented.
 		"PATCH /sandboxes/{id}", "POST /templates", "GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
-		"GET /secrets", "POST /secrets", "GET /secrets/{id}", "POST /secrets/{id}", "DELETE /secrets/{id}",
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",
 	},
 	streams: {
@@ -71,7 +71,7 @@ var effects = map[effect][]string{
 	changes: {
 		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}",
 		"POST /v2/sandboxes/{id}/connect", "POST /sandboxes/{id}/connect", "POST /sandboxes/{id}/timeout", "POST /sandboxes/{id}/refreshes", "POST /sandboxes/{id}/pause", "POST /sandboxes/{id}/resume", "DELETE /sandboxes/{id}",
-		"PUT /v1/sandboxes/{id}/egress", "PUT /sandboxes/{id}/network",
+		"PUT /v1/sandboxes/{id}/egress", "PUT /sandboxes/{id}/network", "POST /secrets/{id}", "DELETE /secrets/{id}", "PUT /v1/secrets/{id}", "DELETE /v1/secrets/{id}",
 		"PATCH /v1/templates/{id}", "DELETE /v1/templates/{id}/tags/{tag}", "DELETE /v1/templates/{id}", "DELETE /v1/builds/{id}", "DELETE /v1/snapshots/{id}",
 		"PATCH /templates/{id}", "PATCH /v2/templates/{id}", "DELETE /templates/tags", "DELETE /templates/{id}",
 		"POST /v1/volumes/{id}/recover", "POST /v1/volumes/{id}/rotate-token", "DELETE /v1/volumes/{id}", "DELETE /volumes/{id}", "PATCH /volumecontent/{id}/path", "DELETE /volumecontent/{id}/path",
@@ -92,7 +92,7 @@ var effects = map[effect][]string{
 		"POST /v1/volumes", "POST /volumes", "PATCH /v1/volumes/{id}", "POST /v1/networks", "PATCH /v1/networks/{name}",
 		"POST /v1/vms", "POST /vms", "PATCH /v1/vms/{id}", "POST /v1/vms/{id}/duplicate", "POST /v1/vms/{id}/snapshots", "POST /v1/vms/{id}/credentials", "POST /v1/vms/{id}/tickets", "POST /v1/images",
 		"POST /v1/workshops", "PATCH /v1/workshops/{id}", "POST /v1/workshops/{id}/participants", "POST /v1/workshops/{id}/join",
-		"POST /v1/keys", "POST /api-keys", "POST /v1/own/keys", "POST /access-tokens", "POST /v1/webhooks",
+		"POST /v1/keys", "POST /api-keys", "POST /v1/own/keys", "POST /access-tokens", "POST /v1/webhooks", "POST /secrets", "POST /v1/secrets",
 		"POST /v1/sessions", "POST /v1/provider/sessions", "PUT /v1/provider/login",
 	},
 	uploads:  {"PUT /v1/files/{hash}", "PUT /uploads/{hash}"},
@@ -159,6 +159,10 @@ var examples = map[string]string{
 	"POST /v1/volumes":                       `{"name":"NEW","from":"VOLUME"}`,
 	"POST /volumes":                          `{"name":"NEW"}`,
 	"PATCH /v1/volumes/{id}":                 `{"size_bytes":SIZE}`,
+	"POST /secrets":                          `{"name":"NEW","value":"v"}`,
+	"POST /v1/secrets":                       `{"name":"NEW","value":"v"}`,
+	"POST /secrets/{id}":                     `{"value":"v"}`,
+	"PUT /v1/secrets/{id}":                   `{"value":"v"}`,
 	"POST /v1/networks":                      `{"name":"NEW"}`,
 	"PATCH /v1/networks/{name}":              `{"names":{"NEW":"192.0.2.7"}}`,
 	"POST /v1/vms":                           `{"name":"NEW","image":"disk","no_password":true}`,
@@ -258,13 +262,14 @@ func (c *securityCluster) newTenant(t *testing.T, p types.Project) *tenant {
 		ids: map[string]string{
 			"sandboxes": box.SandboxID, "templates": build.TemplateID, "snapshots": snapshot.ID, "volumes": volume.ID, "volumecontent": volume.ID, "vms": vm.ID, "images": "disk",
 			"workshops": workshop, "keys": keyID, "api-keys": keyID, "webhooks": hook.ID, "teams": p.String(),
+			"secrets": create("/v1/secrets", `{"name":"one","value":"secret-value"}`).ID,
 		},
 		words: map[string]string{"TEMPLATE": build.TemplateID, "SNAPSHOT": snapshot.ID, "VOLUME": volume.ID, "LINK": link, "DEADLINE": deadline, "RECEIVER": c.receiver},
 	}
 	x.registerBuild(t)
 	x.fetchTokens(t)
 	x.secrets = []string{
-		box.EnvdAccessToken, box.TrafficAccessToken, x.volumeToken, key.key, hook.Secret, link, place.Token,
+		box.EnvdAccessToken, box.TrafficAccessToken, x.volumeToken, key.key, hook.Secret, link, place.Token, "secret-value",
 		create("/v1/vms/web/credentials", `{"name":"one"}`).Secret, decode[client.VM](t, who.ok(t, "GET", "/v1/vms/web", "")).TrafficToken,
 	}
 	return x

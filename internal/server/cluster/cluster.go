@@ -89,7 +89,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	c := &Cluster{
 		Log: cfg.Log, Limits: cfg.Limits, About: cfg.About, Started: time.Now(),
 		Index: newIndex(cfg.Limits.EndedFor, cfg.Limits.EndedMax), Nodes: newNodeTable(cfg.Policy, cfg.Random, cfg.Limits),
-		Records: newRecords(), Locks: newLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
+		Records: newRecords(), Locks: NewLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
 		History: cfg.History, Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents,
 		agents: cfg.Agents, stored: cfg.Stored, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret,
 	}

@@ -14,7 +14,8 @@ type Locks struct {
 	ids map[types.SandboxID]chan struct{}
 }
 
-func newLocks() *Locks { return &Locks{ids: make(map[types.SandboxID]chan struct{})} }
+// NewLocks returns a set of unlocked locks.
+func NewLocks() *Locks { return &Locks{ids: make(map[types.SandboxID]chan struct{})} }
 
 // Try locks a sandbox unless it is already locked.
 func (b *Locks) Try(id types.SandboxID) (release func(), ok bool) {

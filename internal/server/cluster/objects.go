@@ -21,6 +21,7 @@ const (
 	KindVMs       ObjectKind = "VMs"
 	KindImages    ObjectKind = "images"
 	KindWorkshops ObjectKind = "workshops"
+	KindSecrets   ObjectKind = "secrets"
 )
 
 // MaxOf returns how many objects of a kind one project can have.
@@ -31,7 +32,7 @@ func (l Limits) MaxOf(kind ObjectKind) int {
 		byDefault = 10_000
 	case KindWorkshops:
 		byDefault = 100
-	case KindKeys, KindTemplates, KindNetworks, KindImages:
+	case KindKeys, KindTemplates, KindNetworks, KindImages, KindSecrets:
 	}
 	return cmp.Or(l.MaxObjects, byDefault)
 }

@@ -25,6 +25,13 @@ type History interface {
 	Query(ctx context.Context, q EventQuery) ([]Event, error)
 }
 
+// Documents stores small encrypted files of one kind. Deleting a missing one is not an error.
+type Documents interface {
+	List(ctx context.Context) (map[string][]byte, error)
+	Put(ctx context.Context, name string, content []byte) error
+	Delete(ctx context.Context, name string) error
+}
+
 // Placements stores the nodes of moved sandboxes. CommitPlacement is the commit point of a move. It returns ErrConflict unless the
 // generation is higher than the stored one, and ErrUnavailable if the outcome is unknown. ChangePlacement updates the fields other than
 // node and generation, and deletes the record if change returns false.

@@ -35,6 +35,8 @@ type Config struct {
 	Records  NodeRecords
 	Settings SettingsRecords
 	Policies PolicyRecords
+	// EgressCA returns the certificate that sandboxes with header injection must trust.
+	EgressCA func(context.Context) (string, error)
 }
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
@@ -54,6 +56,7 @@ type Manager struct {
 	settings SettingsRecords
 	policies PolicyRecords
 	drains   *drains
+	egressCA func(context.Context) (string, error)
 }
 
 // New returns a node manager. It activates the stored scheduling policy, if there is one.
@@ -61,6 +64,7 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 	ns := &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
+		egressCA: cfg.EgressCA,
 	}
 	return ns, ns.loadPolicy(ctx)
 }

@@ -40,6 +40,10 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	if err := errors.Join(ns.members.AdoptCaller(ctx, n.Name, n.Version), ns.networks.AdoptPrefixes(ctx, n.ID, req.GetNetworkPrefixes())); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
+	egressCA, err := ns.egressCA(ctx)
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
 	now := time.Now()
 	n, epoch := ns.cluster.Nodes.Register(n, slices.Concat(req.GetImageDigests(), req.GetCheckpointIds()), now)
 	if err := ns.records.PutNode(ctx, n); err != nil {
@@ -55,7 +59,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Type: "node_registered", NodeID: n.ID, Message: fmt.Sprintf("node %s registered", n.Name),
 		Fields: map[string]string{"version": n.Version},
 	})
-	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries}, nil
+	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA}, nil
 }
 
 func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {

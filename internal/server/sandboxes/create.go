@@ -12,6 +12,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/quota"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -45,6 +46,9 @@ type CreateRequest struct {
 	Volumes []volumes.MountRequest `json:"Volumes,omitempty"`
 	// Egress are the outbound rules. They take precedence over AllowInternet.
 	Egress *types.EgressRules `json:"Egress,omitempty"`
+	// Injection is added to the sandbox's traffic. IdentityTokens has the audience of each token that it may use, by name.
+	Injection      types.Injection   `json:"Injection,omitzero"`
+	IdentityTokens map[string]string `json:"IdentityTokens,omitempty"`
 	// IdempotencyKey makes a retry return the sandbox from the first request. By identifies the caller, and keys are scoped to it.
 	IdempotencyKey string `json:"IdempotencyKey"`
 	Caller         string `json:"-"`
@@ -83,10 +87,11 @@ func (c *Manager) create(ctx context.Context, req *CreateRequest) (box types.San
 	place := createQuota(o.msg)
 	place.Reserve = req.Reserve
 	box, err = c.cluster.WithQuota(ctx, place, func() (types.Sandbox, error) { return c.dispatch(ctx, decision, o.msg) })
-	if err == nil {
-		c.recordPlacement(&o, &box)
+	if err != nil {
+		return box, err
 	}
-	return box, err
+	c.recordPlacement(&o, &box)
+	return box, c.bind(ctx, &box, o.msg, &o.injection)
 }
 
 // choose returns the candidate nodes. If volumes must be moved to the node, it moves them and returns only that one.
@@ -117,7 +122,8 @@ type createSpec struct {
 	template types.TemplateID
 	build    string
 	// volumes are reserved for the sandbox until the outcome is known.
-	volumes volumes.Reservation
+	volumes   volumes.Reservation
+	injection injection.Spec
 }
 
 // prepare validates a request and resolves its template and volumes.
@@ -129,7 +135,13 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err != nil {
 		return createSpec{}, err
 	}
-	msg, err := c.createMessage(template, build, *req)
+	inject, err := c.injection.Prepare(ctx, req.Injection, req.IdentityTokens)
+	if err != nil {
+		return createSpec{}, err
+	}
+	resolved := *req // the idempotency key covers the original
+	resolved.Egress = inject.Apply(req.Egress, req.AllowInternet)
+	msg, err := c.createMessage(template, build, resolved)
 	if err != nil {
 		return createSpec{}, err
 	}
@@ -143,7 +155,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		return createSpec{}, err
 	}
 	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
-	return createSpec{request: ask, msg: msg, template: template.ID, build: build.ID, volumes: *vols}, nil
+	return createSpec{request: ask, msg: msg, template: template.ID, build: build.ID, volumes: *vols, injection: inject}, nil
 }
 
 // createQuota returns the quota request for a new sandbox.

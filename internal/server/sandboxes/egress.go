@@ -11,14 +11,39 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 )
 
-// SetEgress replaces a running sandbox's outbound rules, and returns once its node enforces them. nil gives the sandbox internet access.
-// Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
-func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {
+// SetEgress replaces a running sandbox's outbound rules and its injection, and returns once its node enforces them. nil gives the sandbox
+// internet access. Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules, in types.Injection) (box types.Sandbox, err error) {
 	if err := rules.Check(); err != nil {
 		return types.Sandbox{}, err
 	}
+	err = c.injection.Replace(ctx, id, rules, in, func(rules *types.EgressRules) (err error) {
+		box, err = c.sendEgress(ctx, id, rules)
+		return err
+	})
+	return box, err
+}
+
+// InjectionOf returns a sandbox's injection, without the proxy's password and CA certificate.
+func (c *Manager) InjectionOf(box *types.Sandbox) types.Injection {
+	spec := c.injection.SpecOf(box)
+	return spec.Injection()
+}
+
+// bind gives a new sandbox its injection. If that fails, it kills the sandbox.
+func (c *Manager) bind(ctx context.Context, box *types.Sandbox, msg *agentv1.CreateRequest, spec *injection.Spec) error {
+	ctx = context.WithoutCancel(ctx) // the sandbox exists, whether or not the caller waits
+	err := c.injection.Bind(ctx, box, msg, spec)
+	if err != nil && c.cluster.IsHome(box.NodeID, box.ID) {
+		err = errors.Join(err, c.Kill(ctx, box.ID))
+	}
+	return err
+}
+
+func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {
 	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err

@@ -29,7 +29,7 @@ func TestOldNodeGetsNoRules(t *testing.T) {
 	if closed.HasInternet() {
 		t.Error("the old node has given the sandbox internet access")
 	}
-	if _, err := c.Sandboxes.SetEgress(t.Context(), closed.ID, rules); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade it") {
+	if _, err := c.Sandboxes.SetEgress(t.Context(), closed.ID, rules, types.Injection{}); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade it") {
 		t.Errorf("change on an old node: %v", err)
 	}
 

@@ -14,6 +14,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -75,6 +76,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	if err := c.cluster.Nodes.CheckSchedulable(h.Sandbox.NodeID); err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
+	inject := c.injection.SpecOf(&h.Sandbox)
 	volumes, err := c.volumes.ReserveMounts(h.Sandbox.Volumes)
 	if err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
@@ -93,7 +95,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer c.removeCheckpoint(ctx, h, saved)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
 	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
-	return c.startForks(ctx, h, msg, req.Count), nil
+	return c.startForks(ctx, h, msg, &inject, req.Count), nil
 }
 
 // forkMessage returns the request that creates a fork from a checkpoint of box.
@@ -113,13 +115,16 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 	return msg
 }
 
-func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1.CreateRequest, count int) []Fork {
+func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1.CreateRequest, inject *injection.Spec, count int) []Fork {
 	out := make([]Fork, count)
 	var g errgroup.Group
 	g.SetLimit(maxConcurrentForks)
 	for i := range out {
 		g.Go(func() error {
 			box, err := c.cluster.WithQuota(ctx, createQuota(msg), func() (types.Sandbox, error) { return c.cluster.CreateAt(ctx, h.Sandbox.NodeID, msg) })
+			if err == nil {
+				err = c.bind(ctx, &box, msg, inject)
+			}
 			if err != nil { // the call as a whole succeeds, so no caller logs this
 				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(h.Sandbox.ID)), cluster.NodeAttr(h.Sandbox.NodeID), cluster.ErrAttr(err))
 			}

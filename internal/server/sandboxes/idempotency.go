@@ -100,7 +100,7 @@ func (c *Manager) createOnce(ctx context.Context, req *CreateRequest, o createSp
 	case err != nil:
 		return types.Sandbox{}, err
 	}
-	box, err := c.dispatchPinned(ctx, &pinned{pin: kept, repeated: was}, d, o.msg)
+	box, err := c.dispatchPinned(ctx, &pinned{pin: kept, repeated: was}, d, &o)
 	if err == nil {
 		c.recordPlacement(&o, &box)
 	}
@@ -109,10 +109,10 @@ func (c *Manager) createOnce(ctx context.Context, req *CreateRequest, o createSp
 
 // dispatchPinned tries the candidates in order, and records each node before calling it, so that a retry goes to the node that may have
 // created the sandbox. It moves on only after a definite rejection, and records the result.
-func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Decision, msg *agentv1.CreateRequest) (types.Sandbox, error) {
+func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Decision, o *createSpec) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
 	defer cancel()
-	candidates := d.Candidates
+	candidates, msg := d.Candidates, o.msg
 	if p.repeated {
 		var err error
 		if candidates, err = c.retryCandidates(p.pin.Node, candidates); err != nil {
@@ -129,6 +129,9 @@ func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Dec
 	})
 	if !asked && p.repeated { // the recorded node may have created it in the first attempt
 		return box, err
+	}
+	if err == nil { // before the result can be replayed
+		err = c.bind(ctx, &box, msg, &o.injection)
 	}
 	if err != nil {
 		err = fmt.Errorf("create sandbox from %s: %w", msg.GetTemplateName(), err)

@@ -1,7 +1,7 @@
 // Package sandboxes implements the server's sandbox operations, one file per operation.
 //
 // A create (create.go) validates the request, resolves the template, schedules it, calls the node and indexes the response. It writes to
-// the store only for an idempotency key. The package does not run sandboxes, dial guests or handle HTTP.
+// the store only for an idempotency key or an injection. The package does not run sandboxes, dial guests or handle HTTP.
 package sandboxes
 
 import (
@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -25,6 +26,7 @@ type Manager struct {
 	volumes   *volumes.Manager
 	routing   *routing.Router
 	networks  *networks.Manager
+	injection *injection.Manager
 	pins      Pins
 	newPins   pinCounts
 
@@ -43,6 +45,7 @@ type Config struct {
 	Volumes   *volumes.Manager
 	Networks  *networks.Manager
 	Routing   *routing.Router
+	Injection *injection.Manager
 	Pins      Pins
 }
 
@@ -50,7 +53,7 @@ type Config struct {
 func New(cfg Config) *Manager {
 	return &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
-		wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
+		injection: cfg.Injection, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
 	}
 }
 

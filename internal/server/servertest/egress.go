@@ -2,12 +2,15 @@ package servertest
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"net/netip"
 	"time"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -46,4 +49,34 @@ func (n *Node) EgressLog(_ context.Context, req *agentv1.EgressLogRequest) (*age
 		}
 	}
 	return resp, nil
+}
+
+// SetEgressCredentials implements agent.v1.
+func (n *Node) SetEgressCredentials(_ context.Context, req *agentv1.SetEgressCredentialsRequest) (*agentv1.SetEgressCredentialsResponse, error) {
+	var c types.EgressCredentials
+	err := json.Unmarshal(req.GetCredentials(), &c)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.credentials == nil {
+		n.credentials = make(map[types.SandboxID]types.EgressCredentials)
+	}
+	n.credentials[types.SandboxID(req.GetId())] = c
+	return &agentv1.SetEgressCredentialsResponse{}, err
+}
+
+// TakeCredentials returns the latest credentials that the node has received since the previous call.
+func (n *Node) TakeCredentials() map[types.SandboxID]types.EgressCredentials {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	out := n.credentials
+	n.credentials = nil
+	return out
+}
+
+// lookup resolves only proxy.test.
+func lookup(_ context.Context, _, host string) ([]netip.Addr, error) {
+	if host != "proxy.test." {
+		return nil, errors.New("no such host")
+	}
+	return []netip.Addr{netip.MustParseAddr("203.0.113.7")}, nil
 }

@@ -71,9 +71,10 @@ type Node struct {
 
 // nodeState is the state that all commands share. Its mutex guards the whole node.
 type nodeState struct {
-	mu      sync.Mutex
-	err     error // returned by every command
-	removed []string
+	mu          sync.Mutex
+	credentials map[types.SandboxID]types.EgressCredentials
+	err         error // returned by every command
+	removed     []string
 }
 
 // NewNode returns a node with capacity for a few thousand sandboxes.

@@ -43,6 +43,7 @@ type Records struct {
 	class     string // the default one
 	networks  networks
 	workshops workshops
+	documents sync.Map
 	failing   error
 	reads     int
 }

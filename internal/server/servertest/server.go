@@ -81,6 +81,7 @@ func (c *Cluster) Restart(tb testing.TB, change func(*server.Config)) {
 		Agents: c.Agents, Templates: c.Records, Nodes: c.Records, Settings: c.Records, Policies: c.Records, Secrets: c.Records, Keys: c.Records, History: c.Records,
 		Placements: c.Decided, Replicas: c.Decided, Intents: c.Decided, Pins: c.Decided, Stored: c.Decided, Projects: c.Records, Volumes: c.Records, Networks: c.Records, Workshops: c.Records, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"), Users: c.Records, Usage: c.Records,
 		Log: slog.New(slog.DiscardHandler), Random: rand.NewPCG(1, 2), UploadDir: c.uploads, Webhooks: webhook.Dir(filepath.Join(c.uploads, "webhooks")),
+		Documents: c.Records.Documents, Lookup: lookup,
 		// Fake nodes report only when a test tells them to, so disable the heartbeat timeouts.
 		Limits: cluster.Limits{SuspectAfter: 24 * time.Hour, DownAfter: 48 * time.Hour},
 		About:  cluster.About{Version: "test", APIURL: "http://api.test", ProxyURL: "http://proxy.test"},

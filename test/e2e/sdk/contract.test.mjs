@@ -1,5 +1,5 @@
 // Tests details of E2B's hosted service that clients rely on and that are easy to break.
-import { FileType, InvalidArgumentError, NotFoundError, Sandbox, Secret, TimeoutError } from 'e2b'
+import { FileType, InvalidArgumentError, NotFoundError, Sandbox, TimeoutError } from 'e2b'
 import assert from 'node:assert/strict'
 import { call, eventually, proxy, sandboxTest } from './support.mjs'
 
@@ -203,15 +203,5 @@ sandboxTest('outbound rules are set at creation and replaced by updateNetwork', 
     assert.deepEqual(await rules(), [[], []])
   } finally {
     await s.kill()
-  }
-})
-
-sandboxTest('unimplemented features fail immediately', async (s) => {
-  const attempts = {
-    'header injection': () => s.updateNetwork({ rules: { 'a.test': [{ transform: { headers: { A: 'b' } } }] } }),
-    secrets: () => Secret.create('NAME', 'value'),
-  }
-  for (const [what, attempt] of Object.entries(attempts)) {
-    await assert.rejects(attempt(), /501.*not supported by this version/, what)
   }
 })

@@ -31,7 +31,7 @@ type internet struct {
 	received []string
 }
 
-func newInternet(t *testing.T, c *harness.Cluster) *internet {
+func newInternet(t *testing.T, c *harness.Cluster, secure *http.Server) *internet {
 	t.Helper()
 	m, in := c.Lab.Machine("internet"), &internet{}
 	ip := func(on *harness.Machine, args ...string) {
@@ -47,6 +47,9 @@ func newInternet(t *testing.T, c *harness.Cluster) *internet {
 	}
 	web, err := m.Listen(t.Context(), ":80")
 	must(t, err)
+	https, err := m.Listen(t.Context(), ":443")
+	must(t, err)
+	go func() { _ = secure.ServeTLS(https, "", "") }()
 	queries, err := m.ListenPacket(t.Context(), resolverAddr+":53")
 	must(t, err)
 	t.Cleanup(func() { _, _ = web.Close(), queries.Close() })

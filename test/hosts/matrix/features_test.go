@@ -17,7 +17,7 @@ const (
 
 // features returns new columns, each with its own state. They are checked in this order; the last one pauses the sandbox.
 func features() []feature {
-	return []feature{manyFiles(), withVolume(), withLock(), inNetwork(), outboundRules(), closedPorts(), tokens(), quota(), attachedCommand(), idleTimeout()}
+	return []feature{manyFiles(), withVolume(), withLock(), inNetwork(), outboundRules(), injectedHeaders(), closedPorts(), tokens(), quota(), attachedCommand(), idleTimeout()}
 }
 
 func manyFiles() feature {

@@ -35,9 +35,10 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	flags := []string{"--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr}
+	secure, caFile := newHTTPSServer(t)
+	flags := []string{"--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr, "--egress-ca-file", caFile}
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: flags})
-	f := &fixture{cluster: c, internet: newInternet(t, c), api: c.Client().WithProject(project), http: c.Server.HTTP()}
+	f := &fixture{cluster: c, internet: newInternet(t, c, secure), api: c.Client().WithProject(project), http: c.Server.HTTP()}
 	t.Cleanup(f.http.CloseIdleConnections)
 	_, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
 	must(t, err)
@@ -86,10 +87,12 @@ type createRequest struct {
 	Metadata     map[string]string `json:"metadata,omitempty"`
 	VolumeMounts []volumeMount     `json:"volumeMounts,omitempty"`
 	Network      struct {
-		AllowPublicTraffic *bool    `json:"allowPublicTraffic,omitempty"`
-		AllowOut           []string `json:"allowOut,omitempty"`
-		DenyOut            []string `json:"denyOut,omitempty"`
+		AllowPublicTraffic *bool           `json:"allowPublicTraffic,omitempty"`
+		AllowOut           []string        `json:"allowOut,omitempty"`
+		DenyOut            []string        `json:"denyOut,omitempty"`
+		Rules              json.RawMessage `json:"rules,omitempty"`
 	} `json:"network"`
+	IAM json.RawMessage `json:"iam,omitempty"`
 }
 
 type volumeMount struct {

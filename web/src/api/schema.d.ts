@@ -1204,6 +1204,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/secrets": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List secrets by name, without their values. */
+        get: operations["listSecrets"];
+        put?: never;
+        /** Create a secret for header injection. */
+        post: operations["createSecret"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/secrets/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a secret, without its value. */
+        get: operations["getSecret"];
+        /**
+         * Replace a secret's value.
+         * @description Sandboxes on connected nodes use the new value from their next request.
+         */
+        put: operations["rotateSecret"];
+        post?: never;
+        /** Delete a secret. */
+        delete: operations["removeSecret"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/servers": {
         parameters: {
             query?: never;
@@ -2912,6 +2952,10 @@ export interface components {
             env?: {
                 [key: string]: string;
             };
+            /** @description The audience of each identity token that injected headers can use, by name. */
+            identity_tokens?: {
+                [key: string]: string;
+            };
             /** @description Count the timeout from the last activity instead of from when it was set. */
             idle_timeout?: boolean;
             metadata?: {
@@ -2932,6 +2976,17 @@ export interface components {
             timeout_seconds?: number;
             /** @description Volumes to mount for its lifetime. */
             volumes?: components["schemas"]["VolumeMount"][];
+        };
+        /** @description A new secret. */
+        CreateSecret: {
+            /** @description The key cloister.dev/hosts binds the secret to a comma-separated list of hosts. */
+            metadata?: {
+                [key: string]: string;
+            };
+            /** @description Up to 128 letters, digits, _ and -, not starting with sec_. It is stored in lower case. */
+            name: string;
+            /** @description Up to 64 KiB. */
+            value: string;
         };
         /** @description A request to create a snapshot. */
         CreateSnapshot: {
@@ -3328,12 +3383,39 @@ export interface components {
             /** @enum {string} */
             verdict: "allowed" | "denied";
         };
+        /** @description A SOCKS5 proxy. */
+        EgressProxy: {
+            /** @description HOST:PORT. */
+            address: string;
+            /** @description PEM certificates that replace the node's roots. */
+            ca_cert?: string;
+            password?: string;
+            /** @description The name in the proxy's certificate. Default: the host of the address. */
+            server_name?: string;
+            /** @description Encrypt the connection to the proxy. */
+            tls?: boolean;
+            username?: string;
+        };
         /** @description A sandbox's outbound rules. allow takes precedence over deny, and a destination that matches neither is allowed. */
         EgressRules: {
             /** @description Addresses, ranges and host names, such as example.org or *.example.org. Names apply to TCP ports 80 and 443, and require 0.0.0.0/0 in deny. */
             allow?: string[];
             /** @description Addresses and ranges. */
             deny?: string[];
+            /** @description Addresses that are also allowed while allow has a name. An empty list turns DNS off. */
+            dns_servers?: string[];
+            /** @description Headers for HTTPS requests, by host and then by name. A value can contain ${e2b.secrets.NAME} and ${e2b.identity.tokens.NAME}. Only in requests. */
+            headers?: {
+                [key: string]: {
+                    [key: string]: string;
+                };
+            };
+            /** @description The hosts that get headers. Only in responses. */
+            inject_hosts?: string[];
+            /** @description The sandbox has a proxy. Only in responses. */
+            proxied?: boolean;
+            /** @description Carries all TCP connections. Only in requests. */
+            proxy?: components["schemas"]["EgressProxy"];
         };
         /** @description A directory entry. */
         Entry: {
@@ -3939,6 +4021,14 @@ export interface components {
             /** @description Stop waiting for offline hosts. They must join again. */
             finish?: boolean;
         };
+        /** @description A secret's new value. */
+        RotateSecret: {
+            /** @description Replaces the metadata, if present. */
+            metadata?: {
+                [key: string]: string;
+            };
+            value: string;
+        };
         /** @description A sandbox. */
         Sandbox: {
             /** @description Authenticates to the guest agent. Only in responses for a single sandbox. */
@@ -4084,6 +4174,24 @@ export interface components {
         SecondFactor: {
             /** Format: uri */
             uri: string;
+        };
+        /** @description A secret for header injection. No response has its value. */
+        Secret: {
+            /** Format: date-time */
+            created_at: string;
+            id: string;
+            metadata?: {
+                [key: string]: string;
+            };
+            name: string;
+            project: string;
+            /** Format: date-time */
+            updated_at: string;
+            /**
+             * Format: int64
+             * @description Starts at 1, and increases with each new value.
+             */
+            version: number;
         };
         /** @description One of the cluster's servers. */
         Server: {
@@ -7463,6 +7571,155 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             429: components["responses"]["TooManyRequests"];
+        };
+    };
+    listSecrets: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Secret"][];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+        };
+    };
+    createSecret: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CreateSecret"];
+            };
+        };
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Secret"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+        };
+    };
+    getSecret: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Secret name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Secret"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    rotateSecret: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Secret name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RotateSecret"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Secret"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
+        };
+    };
+    removeSecret: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Secret name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
         };
     };
     listServers: {

@@ -1,12 +1,14 @@
 package filter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -23,36 +25,87 @@ const (
 	attemptTimeout = 3 * time.Second
 )
 
-var errBlocked = errors.New("the name leads to this host or to a blocked range")
+// blockedError means that all addresses of a name are blocked. It has the first.
+type blockedError struct{ address netip.Addr }
 
-// connect opens the session's upstream connection to an authorized name, and logs the result.
-func (f *Filter) connect(ctx context.Context, s *session, name string) (*net.TCPConn, error) {
+func (blockedError) Error() string { return "the name leads to this host or to a blocked range" }
+
+// stream is an upstream connection: TCP, or TLS to a proxy.
+type stream interface {
+	net.Conn
+	CloseWrite() error
+}
+
+// connect opens the session's upstream connection to its authorized target, which must have the given name, and logs the result.
+func (f *Filter) connect(ctx context.Context, s *session, name string) (stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	var conn *net.TCPConn
-	addresses, err := f.lookup(ctx, s.sandbox, name)
-	if err == nil {
-		conn, err = f.dial(ctx, addresses, s.port)
+	host := name
+	if t := s.currentTarget(); t.byAddress {
+		host = t.address.String()
 	}
-	if err == nil && !s.attach(conn, name) {
-		reset(conn)
-		err = net.ErrClosed
-	}
+	conn, err := f.connectHost(ctx, s, name, host)
 	e := s.entry()
-	if errors.Is(err, errBlocked) {
-		e.Verdict, e.Rule, e.Address = types.EgressDenied, "", addresses[0]
+	if blocked, ok := errors.AsType[blockedError](err); ok {
+		e.Verdict, e.Rule, e.Address = types.EgressDenied, "", blocked.address
 	}
 	if err != nil {
-		e.Reason = err.Error()
-		s.sandbox.cache.delete(name) // the name may have new addresses
+		e.Reason = fmt.Sprintf("%.300s", err)
 	}
 	s.sandbox.log.Append(e)
 	return conn, err
 }
 
+// connectHost connects to a name or an address, through the sandbox's proxy if it has one.
+func (f *Filter) connectHost(ctx context.Context, s *session, name, host string) (stream, error) {
+	via, err := s.sandbox.awaitProxy(ctx)
+	if err != nil {
+		return nil, err
+	}
+	destination := net.JoinHostPort(host, strconv.Itoa(int(s.dialed.Port())))
+	tcp, err := f.dialHost(ctx, s.sandbox, cmp.Or(via.Address, destination))
+	var conn stream = tcp
+	if via.Address != "" {
+		if err == nil {
+			conn, err = f.throughProxy(ctx, tcp, &via, destination)
+		}
+		if err != nil {
+			err = fmt.Errorf("egress proxy: %w", err)
+		}
+	}
+	if err == nil && s.attach(tcp, name, via) {
+		return conn, nil
+	}
+	if tcp != nil {
+		reset(tcp)
+	}
+	return nil, cmp.Or(err, net.ErrClosed)
+}
+
+// dialHost connects directly to HOST:PORT.
+func (f *Filter) dialHost(ctx context.Context, sb *sandbox, address string) (*net.TCPConn, error) {
+	if at, err := netip.ParseAddrPort(address); err == nil {
+		return f.dial(ctx, []netip.Addr{at.Addr().Unmap()}, at.Port())
+	}
+	name, portText, _ := net.SplitHostPort(address) // the port is empty after an error
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := f.lookup(ctx, sb, name)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := f.dial(ctx, addresses, uint16(port))
+	if err != nil {
+		sb.cache.delete(name) // the name may have new addresses
+	}
+	return conn, err
+}
+
 // dial connects to the first address that is reachable and not blocked.
 func (f *Filter) dial(ctx context.Context, addresses []netip.Addr, port uint16) (*net.TCPConn, error) {
-	blocked, err := slices.Concat(types.BlockedPrefixes(), f.currentSettings().Blocked), errBlocked
+	blocked, err := slices.Concat(types.BlockedPrefixes(), f.currentSettings().Blocked), error(blockedError{addresses[0]})
 	for i, a := range addresses {
 		if slices.ContainsFunc(blocked, func(p netip.Prefix) bool { return p.Contains(a) }) {
 			continue

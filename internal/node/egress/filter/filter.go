@@ -2,7 +2,8 @@
 // connections that the firewall redirects to it, and writes the egress logs.
 //
 // The source address identifies a sandbox, because the firewall drops forged ones. Unknown addresses get nothing. The filter connects to the
-// name that a guest sends, never to the address that the guest dialed, and it decrypts nothing.
+// name that a guest sends, and to the address that the guest dialed only if the rules allow that address. It decrypts only the
+// connections to hosts with injected headers.
 //
 // A Filter is safe for concurrent use. Filter.mu guards the table of sandboxes, and sandbox.mu the rules and connections of one. They are
 // never held together or across network I/O.
@@ -10,6 +11,7 @@ package filter
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"log/slog"
 	"net"
@@ -32,6 +34,8 @@ type Settings struct {
 	Resolvers []netip.Addr `json:"resolvers"`
 	// Blocked are ranges that no name may lead to, in addition to the host's own addresses and types.BlockedPrefixes.
 	Blocked []netip.Prefix `json:"blocked"`
+	// Roots are PEM certificates that verify upstream servers, in addition to those of the host.
+	Roots string `json:"roots,omitempty"`
 }
 
 // Guest is a sandbox whose traffic may be redirected to the filter. Rules is nil once its rules have been removed.
@@ -39,6 +43,8 @@ type Guest struct {
 	ID      types.SandboxID    `json:"id"`
 	Address netip.Addr         `json:"address"`
 	Rules   *types.EgressRules `json:"rules"`
+	// Credentials may be nil, and then the filter retains those that fit the rules.
+	Credentials *types.EgressCredentials `json:"credentials,omitempty"`
 }
 
 // Sockets are the filter's inputs. Packets may be nil, and then the firewall's decisions are not logged.
@@ -53,9 +59,12 @@ type Filter struct {
 	logs *egresslog.Dir
 	log  *slog.Logger
 	host *hostAddresses
+	// requests passes connections to the HTTP server.
+	requests *connQueue
 
 	mu       sync.RWMutex
 	settings Settings
+	roots    func() *x509.CertPool
 	guests   map[netip.Addr]*sandbox
 }
 
@@ -65,7 +74,7 @@ func New(logs *egresslog.Dir, log *slog.Logger) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{logs: logs, log: log, host: host, guests: make(map[netip.Addr]*sandbox)}, nil
+	return &Filter{logs: logs, log: log, host: host, requests: newConnQueue(), guests: make(map[netip.Addr]*sandbox)}, nil
 }
 
 // Reset replaces the settings and all sandboxes. Connections that are still allowed stay open.
@@ -76,6 +85,7 @@ func (f *Filter) Reset(s Settings, guests []Guest) {
 	}
 	f.mu.Lock()
 	f.settings = s
+	f.roots = sync.OnceValue(func() *x509.CertPool { return loadRoots(s.Roots) })
 	f.mu.Unlock()
 	for _, sb := range f.all() {
 		if !listed[sb.address] {
@@ -102,6 +112,16 @@ func (f *Filter) Put(g Guest) {
 		sb.setRules(rules)
 	} else if before != nil {
 		before.close()
+	}
+	if g.Credentials != nil {
+		sb.setCredentials(g.Credentials)
+	}
+}
+
+// SetCredentials replaces the credentials of the sandbox with the address. Requests that start afterwards use them.
+func (f *Filter) SetCredentials(address netip.Addr, c *types.EgressCredentials) {
+	if sb := f.sandboxAt(address); sb != nil {
+		sb.setCredentials(c)
 	}
 }
 
@@ -160,7 +180,8 @@ func (f *Filter) Serve(ctx context.Context, s Sockets) error {
 	resolver := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { f.serveDNS(ctx, w, q) })
 	g.Go((&dns.Server{PacketConn: s.DNSPackets, Handler: resolver}).ActivateAndServe)
 	g.Go((&dns.Server{Listener: s.DNSStreams, Handler: resolver}).ActivateAndServe)
-	g.Go(func() error { return f.serveHTTP(ctx, s.HTTP) })
+	g.Go(func() error { return f.serveHTTP(ctx) })
+	g.Go(func() error { return f.acceptHTTP(ctx, s.HTTP) })
 	g.Go(func() error { return f.serveTLS(ctx, s.TLS) })
 	if s.Packets != nil {
 		g.Go(func() error { return f.logPackets(s.Packets) })
@@ -169,6 +190,7 @@ func (f *Filter) Serve(ctx context.Context, s Sockets) error {
 	g.Go(func() error {
 		<-ctx.Done()
 		_, _, _, _ = s.DNSPackets.Close(), s.DNSStreams.Close(), s.HTTP.Close(), s.TLS.Close() // nothing is buffered
+		_ = f.requests.Close()
 		f.Reset(Settings{}, nil)
 		return nil
 	})
@@ -180,7 +202,7 @@ func (f *Filter) Serve(ctx context.Context, s Sockets) error {
 }
 
 // accept returns the next connection of a known sandbox that is within its limit. It resets all others.
-func (f *Filter) accept(ctx context.Context, l net.Listener, protocol string, port uint16) (*session, error) {
+func (f *Filter) accept(ctx context.Context, l net.Listener) (*session, error) {
 	for {
 		c, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -196,7 +218,7 @@ func (f *Filter) accept(ctx context.Context, l net.Listener, protocol string, po
 			return nil, errors.Join(errors.New("the listener is not TCP"), c.Close())
 		}
 		if sb := f.sandboxAt(addrPortOf(conn.RemoteAddr()).Addr()); sb != nil {
-			if s := sb.open(conn, protocol, port); s != nil {
+			if s := sb.open(conn); s != nil {
 				return s, nil
 			}
 		}

@@ -2,11 +2,13 @@ package filter
 
 import (
 	"context"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/lib/socket"
@@ -16,35 +18,79 @@ import (
 // idleTimeout limits the time between two requests on a connection.
 const idleTimeout = 5 * time.Minute
 
-// serveHTTP serves the connections to port 80 until the listener is closed. It decides on each request and encodes it again, so that a
-// server cannot read it as a request for another host.
-func (f *Filter) serveHTTP(ctx context.Context, l net.Listener) error {
+// acceptHTTP accepts the connections to port 80 until the listener is closed.
+func (f *Filter) acceptHTTP(ctx context.Context, l net.Listener) error {
+	for {
+		s, err := f.accept(ctx, l)
+		if err != nil {
+			return err
+		}
+		f.requests.put(f.newHTTPConn(s))
+	}
+}
+
+// serveHTTP serves the plain and the decrypted connections until their queue is closed. It decides on each request and encodes it again, so
+// that a server cannot read it as a request for another host.
+func (f *Filter) serveHTTP(ctx context.Context) error {
+	const maxStreams = 100
 	type connKey struct{}
 	server := &http.Server{
 		ReadHeaderTimeout: headTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeadBytes, DisableGeneralOptionsHandler: true,
-		ErrorLog:    slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // guests must not be able to fill the node's log
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // guests must not be able to fill the node's log
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if secure, ok := c.(*tls.Conn); ok {
+				c = secure.NetConn()
+			}
+			return context.WithValue(ctx, connKey{}, c)
+		},
 	}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connKey{}).(*httpConn); ok {
+		switch c := r.Context().Value(connKey{}).(type) {
+		case *httpConn:
 			c.serve(ctx, w, r, server)
+		case *decryptedConn:
+			c.serve(w, r)
 		}
 	})
-	return server.Serve(&httpListener{Listener: l, accept: func() (net.Conn, error) {
-		s, err := f.accept(ctx, l, "http", 80)
-		if err != nil {
-			return nil, err
-		}
-		return f.newHTTPConn(s), nil
-	}})
+	return server.Serve(f.requests)
 }
 
-type httpListener struct {
-	net.Listener
-	accept func() (net.Conn, error)
+// connQueue is a listener for connections that were accepted elsewhere.
+type connQueue struct {
+	conns     chan net.Conn
+	closed    chan struct{}
+	closeOnce sync.Once
 }
 
-func (l *httpListener) Accept() (net.Conn, error) { return l.accept() }
+func newConnQueue() *connQueue {
+	return &connQueue{conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+// put waits until the connection is accepted. If the queue is closed, it closes the connection.
+func (q *connQueue) put(c net.Conn) {
+	select {
+	case q.conns <- c:
+	case <-q.closed:
+		_ = c.Close() // the filter is stopping
+	}
+}
+
+func (q *connQueue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (q *connQueue) Close() error {
+	q.closeOnce.Do(func() { close(q.closed) })
+	return nil
+}
+
+func (*connQueue) Addr() net.Addr { return &net.TCPAddr{} }
 
 // httpConn is a guest's connection with its own transport, so that no two guests share an upstream connection.
 type httpConn struct {
@@ -55,7 +101,12 @@ type httpConn struct {
 }
 
 func (f *Filter) newHTTPConn(s *session) *httpConn {
-	return &httpConn{TCPConn: s.guest, session: s, transport: &http.Transport{
+	return &httpConn{TCPConn: s.guest, session: s, transport: f.newTransport(s)}
+}
+
+func (f *Filter) newTransport(s *session) *http.Transport {
+	return &http.Transport{
+		TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: idleTimeout,
 		DisableCompression: true, MaxConnsPerHost: 1, MaxResponseHeaderBytes: 4 * maxHeadBytes, ExpectContinueTimeout: time.Second,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := s.context(ctx)
@@ -64,9 +115,9 @@ func (f *Filter) newHTTPConn(s *session) *httpConn {
 			if err != nil {
 				return nil, err
 			}
-			return &countingConn{Conn: conn, tcp: conn, session: s}, nil
+			return &countingConn{stream: conn, session: s}, nil
 		},
-	}}
+	}
 }
 
 // Close ends the session.
@@ -93,20 +144,31 @@ func (c *httpConn) serve(ctx context.Context, w http.ResponseWriter, r *http.Req
 		c.transport.CloseIdleConnections()
 		c.name = name
 	}
-	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2") { // HTTP/2 would carry further requests unchecked
-		r.Header.Del("Upgrade")
-	}
-	_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
-	w.Header()["Content-Type"] = nil                     // net/http must not guess one
 	// Not the request's context, which net/http cancels when the client closes its sending side.
 	ctx, cancel := s.context(context.WithValue(ctx, http.ServerContextKey, server))
 	defer cancel()
-	proxy := httputil.ReverseProxy{
-		Transport: c.transport, FlushInterval: -1, ErrorLog: server.ErrorLog,
+	forward(w, r.WithContext(ctx), &httputil.ReverseProxy{
+		Transport:    c.transport,
 		Rewrite:      func(p *httputil.ProxyRequest) { rewrite(p, name) },
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { s.abort("") },
+	})
+}
+
+// forward passes a request and its response on, without buffering either.
+func forward(w http.ResponseWriter, r *http.Request, proxy *httputil.ReverseProxy) {
+	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2") { // HTTP/2 would carry further requests unchecked
+		r.Header.Del("Upgrade")
 	}
-	proxy.ServeHTTP(w, r.WithContext(ctx))
+	_ = http.NewResponseController(w).EnableFullDuplex() // both protocols support it
+	w.Header()["Content-Type"] = nil                     // net/http must not guess one
+	proxy.FlushInterval, proxy.BufferPool, proxy.ErrorLog = -1, bufferPool{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.ContentLength == 0 { // gRPC reports errors in headers that also end the stream
+			proxy.FlushInterval = 0
+		}
+		return nil
+	}
+	proxy.ServeHTTP(w, r)
 }
 
 // rewrite addresses a request to the name, and restores what ReverseProxy removes on behalf of a server.
@@ -122,21 +184,17 @@ func rewrite(p *httputil.ProxyRequest, name string) {
 
 // countingConn counts the bytes of an upstream connection.
 type countingConn struct {
-	net.Conn
-	tcp     *net.TCPConn
+	stream
 	session *session
 }
 
 func (c *countingConn) Read(p []byte) (int, error) {
-	n, err := c.tcp.Read(p)
+	n, err := c.stream.Read(p)
 	c.session.received.Add(int64(n))
 	return n, err
 }
 
 func (c *countingConn) Write(p []byte) (int, error) {
 	c.session.sent.Add(int64(len(p))) // first, because the response may end the session before the call returns
-	return c.tcp.Write(p)
+	return c.stream.Write(p)
 }
-
-// CloseWrite passes on the half-close of an upgraded connection.
-func (c *countingConn) CloseWrite() error { return c.tcp.CloseWrite() }

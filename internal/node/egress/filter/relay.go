@@ -2,6 +2,7 @@ package filter
 
 import (
 	"errors"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -14,9 +15,19 @@ type buffer [64 << 10]byte
 //nolint:gochecknoglobals // a pool has no observable state
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
+// bufferPool lends the buffers to httputil.ReverseProxy.
+type bufferPool struct{}
+
+func (bufferPool) Get() []byte {
+	buf, _ := buffers.Get().(*buffer)
+	return buf[:]
+}
+
+func (bufferPool) Put(b []byte) { buffers.Put((*buffer)(b)) }
+
 // relay copies both directions until both have ended. It passes on a half-close, and reports false after an error.
-func (s *session) relay(upstream *net.TCPConn) bool {
-	forward := func(to, from *net.TCPConn, count *atomic.Int64) bool {
+func (s *session) relay(upstream stream) bool {
+	forward := func(to, from stream, count *atomic.Int64) bool {
 		err := pump(to, from, count)
 		if err != nil {
 			s.abort("") // ends the other direction too
@@ -31,8 +42,16 @@ func (s *session) relay(upstream *net.TCPConn) bool {
 
 // pump copies one direction. An idle connection has no buffer. It does not use splice(2), which would tie up a pipe per direction: the
 // kernel limits the memory of a user's pipes, and the sandboxes share that user.
-func pump(to, from *net.TCPConn, count *atomic.Int64) error {
-	raw, err := from.SyscallConn()
+func pump(to, from stream, count *atomic.Int64) error {
+	tcp, plain := from.(*net.TCPConn)
+	if !plain {
+		n, err := io.Copy(to, from)
+		if count.Add(n); err != nil {
+			return err
+		}
+		return to.CloseWrite()
+	}
+	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return err
 	}

@@ -30,10 +30,16 @@ type sandbox struct {
 	mu       sync.Mutex
 	rules    *policy.Policy
 	sessions map[*session]struct{} // nil once the sandbox is closed
+	// credentials fit the rules, or are nil. changed is closed and replaced when either changes.
+	credentials *credentials
+	changed     chan struct{}
 }
 
 func newSandbox(g Guest, rules *policy.Policy, log *egresslog.Writer) *sandbox {
-	return &sandbox{id: g.ID, address: g.Address, log: log, queries: make(chan struct{}, maxQueries), rules: rules, sessions: make(map[*session]struct{})}
+	return &sandbox{
+		id: g.ID, address: g.Address, log: log, queries: make(chan struct{}, maxQueries), rules: rules, sessions: make(map[*session]struct{}),
+		changed: make(chan struct{}),
+	}
 }
 
 func (sb *sandbox) currentRules() *policy.Policy {
@@ -49,8 +55,8 @@ func (sb *sandbox) connections() int {
 }
 
 // open registers a guest's connection. It returns nil if the sandbox is closed or at its limit.
-func (sb *sandbox) open(conn *net.TCPConn, protocol string, port uint16) *session {
-	s := &session{sandbox: sb, guest: conn, protocol: protocol, port: port, done: make(chan struct{})}
+func (sb *sandbox) open(conn *net.TCPConn) *session {
+	s := &session{sandbox: sb, guest: conn, dialed: originalDestination(conn), done: make(chan struct{})}
 	sb.mu.Lock()
 	admitted := sb.sessions != nil && len(sb.sessions) < maxSessions
 	if admitted {
@@ -69,8 +75,12 @@ func (sb *sandbox) setRules(rules *policy.Policy) {
 	var denied []*session
 	sb.mu.Lock()
 	sb.rules = rules
+	if c := sb.credentials; c != nil && c.Revision != rules.Rules().InjectionRevision() {
+		sb.credentials = nil
+	}
+	sb.announce()
 	for s := range sb.sessions {
-		if t := s.target; t.name != "" && !rules.Name(t.name).Allowed && (!t.address.IsValid() || !rules.Address(t.address).Allowed) {
+		if !s.survives(rules) {
 			denied = append(denied, s)
 		}
 	}

@@ -2,6 +2,8 @@ package filter
 
 import (
 	"context"
+	"encoding/binary"
+	"fmt"
 	"net"
 	"net/netip"
 	"sync"
@@ -16,12 +18,18 @@ import (
 // maxLoggedName limits a name in the log. A guest can send much longer ones.
 const maxLoggedName = 255
 
-// session is one HTTP or TLS connection of a guest.
+// The ports on which names count.
+const (
+	httpPort = 80
+	tlsPort  = 443
+)
+
+// session is one TCP connection of a guest.
 type session struct {
-	sandbox  *sandbox
-	guest    *net.TCPConn
-	protocol string
-	port     uint16
+	sandbox *sandbox
+	guest   *net.TCPConn
+	// dialed is the destination that the guest has dialed.
+	dialed netip.AddrPort
 	// sent and received count the bytes of the upstream connections.
 	sent, received atomic.Int64
 	// done is closed when the session ends.
@@ -37,6 +45,65 @@ type session struct {
 type target struct {
 	name, rule string
 	address    netip.Addr
+	// byAddress means that the rules allowed the dialed address. The name is then only the guest's claim, and may be empty.
+	byAddress bool
+	decrypted bool
+	// proxy is the one that the upstream connection uses.
+	proxy types.EgressProxy
+}
+
+// protocol returns the session's protocol for the log.
+func (s *session) protocol() string {
+	switch s.dialed.Port() {
+	case httpPort:
+		return "http"
+	case tlsPort:
+		return "tls"
+	}
+	return "tcp"
+}
+
+// survives reports whether the session may continue under new rules. The caller holds sandbox.mu.
+func (s *session) survives(rules *policy.Policy) bool {
+	t := &s.target
+	switch {
+	case t.name == "" && !t.byAddress: // not yet decided
+		return true
+	case s.upstream != nil && rules.Rules().HasProxy() != (t.proxy.Address != ""):
+		return false
+	case s.dialed.Port() == tlsPort && t.decrypted != (rules.InjectHost(t.name) != ""): // the client reconnects
+		return false
+	}
+	return !t.byAddress && rules.Name(t.name).Allowed || t.address.IsValid() && rules.Address(t.address).Allowed
+}
+
+// authorizeAddress allows the session if the rules allow the dialed address. text is the name that the guest has sent, if any.
+func (s *session) authorizeAddress(text string) policy.Decision {
+	name, _ := types.ParseHostName(text)
+	sb := s.sandbox
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	if !s.dialed.IsValid() {
+		return policy.Decision{}
+	}
+	d := sb.rules.Address(s.dialed.Addr())
+	if d.Allowed {
+		s.target = target{name: name, rule: d.Rule, address: s.dialed.Addr(), byAddress: true, decrypted: sb.rules.InjectHost(name) != ""}
+	}
+	return d
+}
+
+func (s *session) currentTarget() target {
+	s.sandbox.mu.Lock()
+	defer s.sandbox.mu.Unlock()
+	return s.target
+}
+
+// fail logs why an allowed connection or request has failed.
+func (s *session) fail(err error) {
+	e := s.entry()
+	e.Reason = fmt.Sprintf("%.300s", err)
+	s.sandbox.log.Append(e)
 }
 
 // authorize decides on the name that the guest has sent, and returns its canonical form. It logs a denial.
@@ -46,7 +113,7 @@ func (s *session) authorize(text string) (name string, ok bool) {
 	sb.mu.Lock()
 	d := sb.rules.Name(text)
 	if d.Allowed && s.target.name != name {
-		s.target = target{name: name, rule: d.Rule}
+		s.target = target{name: name, rule: d.Rule, decrypted: s.dialed.Port() == tlsPort && sb.rules.InjectHost(name) != "", proxy: s.target.proxy}
 	}
 	sb.mu.Unlock()
 	switch {
@@ -62,7 +129,7 @@ func (s *session) authorize(text string) (name string, ok bool) {
 // deny logs a denial, with the address that the guest has dialed.
 func (s *session) deny(name string, d policy.Decision, reason string) {
 	s.sandbox.log.Append(types.EgressEntry{
-		Protocol: s.protocol, Name: name[:min(len(name), maxLoggedName)], Address: originalDestination(s.guest), Port: s.port,
+		Protocol: s.protocol(), Name: name[:min(len(name), maxLoggedName)], Address: s.dialed.Addr(), Port: s.dialed.Port(),
 		Verdict: types.EgressDenied, Rule: d.Rule, Reason: reason,
 	})
 }
@@ -80,24 +147,28 @@ func (s *session) context(parent context.Context) (context.Context, context.Canc
 	return ctx, cancel
 }
 
-// attach makes c the session's upstream connection. It reports false if the session has ended or has moved on to another name.
-func (s *session) attach(c *net.TCPConn, name string) bool {
+// attach makes c the session's upstream connection. It reports false if the session has ended, has moved on to another name, or
+// must now use another proxy.
+func (s *session) attach(c *net.TCPConn, name string, via types.EgressProxy) bool {
 	sb := s.sandbox
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if _, open := sb.sessions[s]; !open || s.target.name != name {
 		return false
 	}
-	s.upstream, s.target.address = c, addrPortOf(c.RemoteAddr()).Addr()
+	if sb.rules.Rules().HasProxy() != (via.Address != "") || sb.credentials != nil && sb.credentials.Injection.Proxy != via {
+		return false
+	}
+	if s.upstream, s.target.proxy = c, via; via.Address == "" {
+		s.target.address = addrPortOf(c.RemoteAddr()).Addr()
+	}
 	return true
 }
 
 // entry returns a log entry for the allowed target.
 func (s *session) entry() types.EgressEntry {
-	s.sandbox.mu.Lock()
-	defer s.sandbox.mu.Unlock()
-	t := s.target
-	return types.EgressEntry{Protocol: s.protocol, Name: t.name, Address: t.address, Port: s.port, Verdict: types.EgressAllowed, Rule: t.rule}
+	t := s.currentTarget()
+	return types.EgressEntry{Protocol: s.protocol(), Name: t.name, Address: t.address, Port: s.dialed.Port(), Verdict: types.EgressAllowed, Rule: t.rule}
 }
 
 // close ends the session in an orderly way.
@@ -126,7 +197,7 @@ func (s *session) end(reason string, closeConn func(*net.TCPConn)) {
 }
 
 // originalDestination returns the address that the guest has dialed, or the zero value if the kernel no longer knows it.
-func originalDestination(c *net.TCPConn) (a netip.Addr) {
+func originalDestination(c *net.TCPConn) (a netip.AddrPort) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return a
@@ -134,7 +205,7 @@ func originalDestination(c *net.TCPConn) (a netip.Addr) {
 	_ = raw.Control(func(fd uintptr) { // the connection may be closed
 		// The result is a sockaddr_in. This function is the one whose buffer fits it.
 		if got, err := unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST); err == nil {
-			a = netip.AddrFrom4([4]byte(got.Multiaddr[4:8]))
+			a = netip.AddrPortFrom(netip.AddrFrom4([4]byte(got.Multiaddr[4:8])), binary.BigEndian.Uint16(got.Multiaddr[2:4]))
 		}
 	})
 	return a

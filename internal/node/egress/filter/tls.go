@@ -22,36 +22,65 @@ const (
 
 var errHelloRead = errors.New("the ClientHello has been read")
 
-// serveTLS serves the connections to port 443 until the listener is closed.
+// serveTLS serves the connections to port 443, and all those of sandboxes with a proxy, until the listener is closed.
 func (f *Filter) serveTLS(ctx context.Context, l net.Listener) error {
 	var sessions sync.WaitGroup
 	defer sessions.Wait()
 	for {
-		s, err := f.accept(ctx, l, "tls", 443)
+		s, err := f.accept(ctx, l)
 		if err != nil {
 			return err
 		}
 		sessions.Go(func() {
-			if f.tunnel(ctx, s) {
-				s.close()
-			} else {
+			if !f.route(ctx, s) {
 				s.abort("")
 			}
 		})
 	}
 }
 
-// tunnel connects a guest to the server that its ClientHello names. It reports whether both sides have closed in an orderly way.
-func (f *Filter) tunnel(ctx context.Context, s *session) bool {
+// route decides on a connection and serves it, or passes it to the HTTP server. It reports false if the connection must be reset.
+func (f *Filter) route(ctx context.Context, s *session) bool {
+	if s.dialed.Port() == tlsPort {
+		return f.routeTLS(ctx, s)
+	}
+	switch d := s.authorizeAddress(""); {
+	case d.Allowed:
+		return f.tunnel(ctx, s, "", nil)
+	case s.dialed.Port() == httpPort:
+		f.requests.put(f.newHTTPConn(s))
+		return true
+	default:
+		s.deny("", d, "")
+		return false
+	}
+}
+
+// routeTLS is route for port 443. A connection to an allowed address may use another protocol than TLS.
+func (f *Filter) routeTLS(ctx context.Context, s *session) bool {
 	text, hello, err := readHello(s.guest)
-	if err != nil {
-		s.deny("", policy.Decision{}, "no valid TLS ClientHello")
-		return false
+	if s.sandbox.currentRules().Name(text).Allowed || !s.authorizeAddress(text).Allowed {
+		if err != nil {
+			s.deny("", policy.Decision{}, "no valid TLS ClientHello")
+			return false
+		}
+		if _, ok := s.authorize(text); !ok {
+			return false
+		}
 	}
-	name, ok := s.authorize(text)
-	if !ok {
-		return false
+	t := s.currentTarget()
+	if !t.decrypted {
+		return f.tunnel(ctx, s, t.name, hello)
 	}
+	if err = f.decrypt(ctx, s, t.name, hello); err != nil {
+		s.fail(err)
+	}
+	return err == nil
+}
+
+// tunnel relays a session to its target. hello is what the guest has already sent. It reports whether both sides have closed in an orderly
+// way.
+func (f *Filter) tunnel(ctx context.Context, s *session, name string, hello []byte) bool {
 	ctx, cancel := s.context(ctx)
 	upstream, err := f.connect(ctx, s, name)
 	cancel()
@@ -62,6 +91,7 @@ func (f *Filter) tunnel(ctx context.Context, s *session) bool {
 		return false
 	}
 	s.sent.Add(int64(len(hello)))
+	defer s.close() // no effect after a reset
 	return s.relay(upstream)
 }
 
@@ -78,7 +108,7 @@ func readHello(c net.Conn) (name string, read []byte, err error) {
 	}}
 	err = tls.Server(readOnlyConn{c, io.TeeReader(io.LimitReader(c, maxHeadBytes), &seen)}, config).HandshakeContext(context.Background())
 	if !errors.Is(err, errHelloRead) {
-		return "", nil, err
+		return "", seen.Bytes(), errors.Join(err, c.SetReadDeadline(time.Time{}))
 	}
 	return name, seen.Bytes(), c.SetReadDeadline(time.Time{})
 }

@@ -24,7 +24,7 @@ func (p *Policy) Resolve(q *dns.Msg, servers []netip.Addr, exchange Exchange) (*
 	}
 	question := q.Question[0]
 	d := p.Name(question.Name)
-	if d.Allowed && (question.Qclass != dns.ClassINET || question.Qtype == dns.TypeAXFR || question.Qtype == dns.TypeIXFR) {
+	if d.Allowed && (p.Rules().NoDNS() || question.Qclass != dns.ClassINET || question.Qtype == dns.TypeAXFR || question.Qtype == dns.TypeIXFR) {
 		d = Decision{}
 	}
 	if !d.Allowed {

@@ -38,7 +38,7 @@ func New(rules *types.EgressRules) *Policy {
 		return nil
 	}
 	p := &Policy{rules: rules, allow: make(map[netip.Prefix]string), deny: make(map[netip.Prefix]string), names: make(map[string]string)}
-	for _, entry := range rules.Allow {
+	for _, entry := range rules.Allowed() {
 		if prefix, ok := types.ParseEgressRange(entry); ok {
 			p.allow[prefix] = entry
 		} else if name, ok := types.ParseHostPattern(entry); ok {
@@ -94,6 +94,22 @@ func (p *Policy) Name(text string) Decision {
 		}
 	}
 	return Decision{Rule: p.deny[netip.PrefixFrom(netip.IPv4Unspecified(), 0)]}
+}
+
+// InjectHost returns the most specific host pattern with injected headers that matches a canonical name, or "".
+func (p *Policy) InjectHost(name string) (best string) {
+	if p == nil {
+		return ""
+	}
+	for _, pattern := range p.rules.InjectHosts {
+		if pattern == name {
+			return pattern
+		}
+		if len(pattern) > len(best) && types.PatternCovers(pattern, name) {
+			best = pattern
+		}
+	}
+	return best
 }
 
 // matchName returns the most specific entry for a canonical name.

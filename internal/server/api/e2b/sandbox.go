@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -76,6 +77,9 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 	if err := httpio.CallerOf(r).CheckAttachments(len(req.Volumes), req.Metadata); err != nil {
 		return err
 	}
+	if err := httpio.CallerOf(r).CheckSecrets(injection.SecretsOf(req.Injection)); err != nil {
+		return err
+	}
 	req.Secure = !allowInsecure || body.Secure || req.Ports.Closed // an open agent would bypass closed ports
 	req.IdempotencyKey, req.Caller = r.Header.Get("Idempotency-Key"), httpio.CallerOf(r).KeyID
 	box, err := h.sandboxes.Create(r.Context(), req)
@@ -86,7 +90,7 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(r, box))
 }
 
-// request validates the body and converts it. It rejects unsupported features.
+// request validates the body and converts it.
 func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 	if n.TemplateID == "" {
 		return sandboxes.CreateRequest{}, errdefs.Invalidf("templateID is missing: expected a template name or ID, such as base")
@@ -104,7 +108,8 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 	if err := n.checkAutoPause(); err != nil {
 		return sandboxes.CreateRequest{}, err
 	}
-	if err := n.checkSupported(); err != nil {
+	tokens, err := n.IAM.audiences()
+	if err != nil {
 		return sandboxes.CreateRequest{}, err
 	}
 	ports, err := n.Network.ports()
@@ -112,14 +117,14 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 		return sandboxes.CreateRequest{}, err
 	}
 	internet := n.AllowInternetAccess == nil || *n.AllowInternetAccess
-	rules, err := types.NewEgressRules(n.Network.AllowOut, n.Network.DenyOut, internet)
+	rules, in, err := n.Network.parse(internet)
 	if err != nil {
 		return sandboxes.CreateRequest{}, err
 	}
 	return sandboxes.CreateRequest{
 		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life,
 		AllowInternet: internet && rules == nil, Egress: rules, AutoPause: n.AutoPause, AutoPauseKind: kind(n.AutoPauseMemory),
-		AutoResume: n.AutoResume.Enabled, IdleTimeout: n.IdleTimeout, Ports: ports, Volumes: n.volumes(),
+		AutoResume: n.AutoResume.Enabled, IdleTimeout: n.IdleTimeout, Ports: ports, Volumes: n.volumes(), Injection: in, IdentityTokens: tokens,
 	}, nil
 }
 
@@ -142,13 +147,6 @@ func (n *newSandbox) checkAutoPause() error {
 			"a sandbox paused without its memory must be resumed explicitly")
 	}
 	return nil
-}
-
-func (n *newSandbox) checkSupported() error {
-	if len(n.IAM.Tokens) > 0 {
-		return notSupported("iam: workload identity")
-	}
-	return n.Network.checkSupported()
 }
 
 // ports returns the access settings of the sandbox's ports.
@@ -178,6 +176,7 @@ func (h *sandboxHandler) get(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	wire := h.detailToWire(box)
+	wire.Network.show(h.sandboxes.InjectionOf(&box), httpio.CallerOf(r).MayUse())
 	if caller := httpio.CallerOf(r); caller.MayUse() {
 		wire.EnvdAccessToken = h.router.TokensFor(box, caller.Holder(&box)).Access
 	}

@@ -14,11 +14,6 @@ const unsupportedSummary = "Not supported; responds with 501."
 func unsupportedRoutes() []httpio.Route {
 	return []httpio.Route{
 		unsupported("POST", "/templates", "building a template from an image that the client pushes"),
-		unsupported("GET", "/secrets", "listing secrets"),
-		unsupported("POST", "/secrets", "creating a secret"),
-		unsupported("GET", "/secrets/{id}", "reading a secret"),
-		unsupported("POST", "/secrets/{id}", "changing a secret"),
-		unsupported("DELETE", "/secrets/{id}", "deleting a secret"),
 		unsupported("GET", "/default-templates", "listing default templates"),
 		unsupported("GET", "/templates/{id}/tags/count", "counting a template's tags"),
 		unsupported("GET", "/templates/{id}/tags/exists", "checking whether a template tag exists"),

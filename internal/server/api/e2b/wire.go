@@ -32,10 +32,8 @@ type newSandbox struct {
 	// IdleTimeout is a Cloister extension: the timeout counts from the last activity.
 	IdleTimeout  bool        `json:"idleTimeout"`
 	VolumeMounts []mountWire `json:"volumeMounts"`
-	IAM          struct {
-		Tokens map[string]json.RawMessage `json:"tokens"`
-	} `json:"iam"`
-	Network network `json:"network"`
+	IAM          iamWire     `json:"iam"`
+	Network      network     `json:"network"`
 }
 
 // network is the network configuration in a create request.
@@ -44,15 +42,6 @@ type network struct {
 	AllowPublicTraffic *bool   `json:"allowPublicTraffic"`
 	MaskRequestHost    string  `json:"maskRequestHost"`
 	HTTPSPorts         []int64 `json:"httpsPorts"`
-}
-
-// outbound is the part of the network configuration that can change while a sandbox runs.
-type outbound struct {
-	AllowOut    []string                   `json:"allowOut"`
-	DenyOut     []string                   `json:"denyOut"`
-	Rules       map[string]json.RawMessage `json:"rules"`
-	EgressProxy map[string]json.RawMessage `json:"egressProxy"`
-	DNSServers  []string                   `json:"dnsServers"`
 }
 
 // sandboxWire is the response to create and connect.
@@ -99,8 +88,7 @@ type detailWire struct {
 }
 
 type networkWire struct {
-	AllowOut           []string `json:"allowOut,omitempty"`
-	DenyOut            []string `json:"denyOut,omitempty"`
+	outbound
 	AllowPublicTraffic bool     `json:"allowPublicTraffic"`
 	MaskRequestHost    string   `json:"maskRequestHost,omitempty"`
 	HTTPSPorts         []uint16 `json:"httpsPorts,omitempty"`
@@ -202,7 +190,7 @@ func (h *sandboxHandler) detailToWire(b types.Sandbox) detailWire {
 		}
 	}
 	if b.Egress != nil {
-		w.Network.AllowOut, w.Network.DenyOut = b.Egress.Allow, b.Egress.Deny
+		w.Network.AllowOut, w.Network.DenyOut, w.Network.DNSServers = b.Egress.Allow, b.Egress.Deny, b.Egress.DNSServers
 	} else if !b.AllowInternet {
 		w.Network.DenyOut = []string{types.AllTraffic}
 	}

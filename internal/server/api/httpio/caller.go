@@ -105,6 +105,14 @@ func (c Caller) CheckAttachments(volumes int, metadata map[string]string) error 
 	return nil
 }
 
+// CheckSecrets denies a caller who injects the named secrets and may not use secrets.
+func (c Caller) CheckSecrets(names map[string]bool) error {
+	if len(names) == 0 {
+		return nil
+	}
+	return c.Rights.Require("use", "secrets")
+}
+
 type callerKey struct{}
 
 // WithCaller stores c in the context. The caller may still fill it in before the handler runs.

@@ -186,6 +186,13 @@ CreateSandbox:
   volumes:
     description: Volumes to mount for its lifetime.
     maxItems: 16
+  identity_tokens: The audience of each identity token that injected headers can use, by name.
+
+CreateSecret:
+  _: A new secret.
+  name: "Up to 128 letters, digits, _ and -, not starting with sec_. It is stored in lower case."
+  value: Up to 64 KiB.
+  metadata: The key cloister.dev/hosts binds the secret to a comma-separated list of hosts.
 
 CreateSnapshot:
   _: A request to create a snapshot.
@@ -379,10 +386,22 @@ EgressEntry:
   closed: Marks the second entry of a connection that was allowed by name, which has the byte counts.
   skipped: Number of entries before this one that the log's rate limit dropped.
 
+EgressProxy:
+  _: A SOCKS5 proxy.
+  address: HOST:PORT.
+  tls: Encrypt the connection to the proxy.
+  server_name: "The name in the proxy's certificate. Default: the host of the address."
+  ca_cert: PEM certificates that replace the node's roots.
+
 EgressRules:
   _: A sandbox's outbound rules. allow takes precedence over deny, and a destination that matches neither is allowed.
   allow: "Addresses, ranges and host names, such as example.org or *.example.org. Names apply to TCP ports 80 and 443, and require 0.0.0.0/0 in deny."
   deny: Addresses and ranges.
+  dns_servers: Addresses that are also allowed while allow has a name. An empty list turns DNS off.
+  headers: "Headers for HTTPS requests, by host and then by name. A value can contain ${e2b.secrets.NAME} and ${e2b.identity.tokens.NAME}. Only in requests."
+  proxy: Carries all TCP connections. Only in requests.
+  inject_hosts: The hosts that get headers. Only in responses.
+  proxied: The sandbox has a proxy. Only in responses.
 
 Entry:
   _: A directory entry.
@@ -670,6 +689,10 @@ RotateAuthority:
   _: Options for a CA rotation.
   finish: Stop waiting for offline hosts. They must join again.
 
+RotateSecret:
+  _: A secret's new value.
+  metadata: Replaces the metadata, if present.
+
 Sandbox:
   _: A sandbox.
   project: The project that owns it.
@@ -726,6 +749,10 @@ SchedulerWeights:
 SecondFactor:
   _: The URI to load into an authenticator app.
   uri: {format: uri}
+
+Secret:
+  _: A secret for header injection. No response has its value.
+  version: Starts at 1, and increases with each new value.
 
 Server:
   _: One of the cluster's servers.

@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"context"
 	"net/http"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/projects"
+	"github.com/cloister-dev/cloister/internal/server/secrets"
 	"github.com/cloister-dev/cloister/internal/server/webhook"
 )
 
@@ -18,10 +20,11 @@ import (
 type projectHandler struct {
 	projects *projects.Manager
 	webhooks *webhook.Manager
+	secrets  *secrets.Manager
 }
 
 func projectRoutes(s *server.Server) []httpio.Route {
-	h := &projectHandler{projects: s.Projects, webhooks: s.Webhooks}
+	h := &projectHandler{projects: s.Projects, webhooks: s.Webhooks, secrets: s.Secrets}
 	projectParam := httpio.PathParam("name", "Project name.")
 	return httpio.Group("Projects", []httpio.Route{
 		{
@@ -81,6 +84,9 @@ func (h *projectHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	httpio.SetRequestedName(r, body.Name)
+	if err := h.secrets.Purge(r.Context(), types.ParseProject(body.Name)); err != nil {
+		return err
+	}
 	p, err := h.projects.Create(r.Context(), body.Name, body.Description, httpio.CallerOf(r).Key())
 	if err != nil {
 		return err
@@ -119,6 +125,9 @@ func (h *projectHandler) delete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	h.webhooks.DeleteProject(r.Context(), types.ParseProject(r.PathValue("name")))
+	if err := h.secrets.Purge(context.WithoutCancel(r.Context()), types.ParseProject(r.PathValue("name"))); err != nil {
+		return err
+	}
 	return httpio.Empty(w)
 }
 

@@ -198,7 +198,7 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	internet := body.AllowInternet == nil || *body.AllowInternet
-	rules, err := types.NewEgressRules(body.Egress.Allow, body.Egress.Deny, internet)
+	rules, in, err := egressFromWire(r, &body.Egress, internet)
 	if err != nil {
 		return err
 	}
@@ -208,6 +208,7 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 		AllowInternet: internet, Egress: rules, IdempotencyKey: r.Header.Get("Idempotency-Key"), Caller: httpio.CallerOf(r).KeyID,
 		AutoPause: body.AutoPause, AutoPauseKind: types.CheckpointKind(body.AutoPauseKind),
 		AutoResume: body.AutoResume, IdleTimeout: body.IdleTimeout, Volumes: each(body.Volumes, mountFromWire),
+		Injection: in, IdentityTokens: body.IdentityTokens,
 	})
 	if err != nil {
 		return err

@@ -4,8 +4,10 @@ import (
 	"net/http"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
+	"github.com/cloister-dev/cloister/internal/server/injection"
 )
 
 const defaultEgressEntries = 1000
@@ -19,11 +21,11 @@ func (h *sandboxHandler) setEgress(w http.ResponseWriter, r *http.Request) error
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
-	rules, err := types.NewEgressRules(body.Allow, body.Deny, true)
+	rules, in, err := egressFromWire(r, &body, true)
 	if err != nil {
 		return err
 	}
-	box, err := h.sandboxes.SetEgress(r.Context(), id, rules)
+	box, err := h.sandboxes.SetEgress(r.Context(), id, rules, in)
 	if err != nil {
 		return err
 	}
@@ -52,6 +54,26 @@ func (h *sandboxHandler) egressLog(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	return httpio.JSON(w, http.StatusOK, each(entries, egressEntryToWire))
+}
+
+// egressFromWire converts the outbound settings of a request, and checks that the caller may use their secrets.
+func egressFromWire(r *http.Request, w *client.EgressRules, internet bool) (*types.EgressRules, types.Injection, error) {
+	in := types.Injection{Headers: w.Headers, Proxy: types.EgressProxy(w.Proxy)}
+	if len(w.InjectHosts) > 0 && len(w.Headers) == 0 || w.Proxied && w.Proxy.Address == "" { // a response that was sent back would drop them silently
+		return nil, in, errdefs.Invalidf("inject_hosts and proxied are read-only: set headers and proxy instead")
+	}
+	rules, err := types.NewEgressRules(w.Allow, w.Deny, internet)
+	if err != nil {
+		return nil, in, err
+	}
+	if rules, err = rules.WithDNSServers(w.DNSServers); err != nil {
+		return nil, in, err
+	}
+	return rules, in, httpio.CallerOf(r).CheckSecrets(injection.SecretsOf(in))
+}
+
+func egressToWire(r *types.EgressRules) client.EgressRules {
+	return client.EgressRules{Allow: r.Allow, Deny: r.Deny, DNSServers: r.DNSServers, InjectHosts: r.InjectHosts, Proxied: r.Proxied}
 }
 
 func egressEntryToWire(e types.EgressEntry) client.EgressEntry {

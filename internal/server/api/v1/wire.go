@@ -58,7 +58,7 @@ func sandboxToWire(b types.Sandbox) client.Sandbox {
 		PausedAt: b.PausedAt, PausedKind: string(b.PausedKind), PausedBytes: b.PausedBytes, NetworkAddress: b.Address, Engine: string(b.Engine),
 	}
 	if b.Egress != nil {
-		w.Egress = client.EgressRules(*b.Egress)
+		w.Egress = egressToWire(b.Egress)
 	}
 	if len(b.Volumes) > 0 {
 		w.Volumes = each(b.Volumes, mountToWire)

@@ -4551,7 +4551,9 @@ type Sandbox struct {
 	// The gVisor version that it last ran on. Nodes of 0.1 and 0.2 leave it empty; they all have the same version.
 	EngineVersion string `protobuf:"bytes,34,opt,name=engine_version,json=engineVersion,proto3" json:"engine_version,omitempty"`
 	// Its outbound rules. If they are set, allow_internet is false, so that a node that ignores them blocks all traffic.
-	Egress        *EgressRules `protobuf:"bytes,35,opt,name=egress,proto3" json:"egress,omitempty"`
+	Egress *EgressRules `protobuf:"bytes,35,opt,name=egress,proto3" json:"egress,omitempty"`
+	// How often it was resumed.
+	Resumes       int64 `protobuf:"varint,36,opt,name=resumes,proto3" json:"resumes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4831,11 +4833,24 @@ func (x *Sandbox) GetEgress() *EgressRules {
 	return nil
 }
 
+func (x *Sandbox) GetResumes() int64 {
+	if x != nil {
+		return x.Resumes
+	}
+	return 0
+}
+
 // EgressRules are outbound rules, as types.EgressRules defines them.
 type EgressRules struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Allow         []string               `protobuf:"bytes,1,rep,name=allow,proto3" json:"allow,omitempty"`
-	Deny          []string               `protobuf:"bytes,2,rep,name=deny,proto3" json:"deny,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Allow      []string               `protobuf:"bytes,1,rep,name=allow,proto3" json:"allow,omitempty"`
+	Deny       []string               `protobuf:"bytes,2,rep,name=deny,proto3" json:"deny,omitempty"`
+	DnsServers []string               `protobuf:"bytes,3,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
+	// The list of DNS servers is empty, as opposed to absent.
+	NoDns         bool     `protobuf:"varint,4,opt,name=no_dns,json=noDns,proto3" json:"no_dns,omitempty"`
+	InjectHosts   []string `protobuf:"bytes,5,rep,name=inject_hosts,json=injectHosts,proto3" json:"inject_hosts,omitempty"`
+	Proxied       bool     `protobuf:"varint,6,opt,name=proxied,proto3" json:"proxied,omitempty"`
+	Revision      string   `protobuf:"bytes,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4882,6 +4897,41 @@ func (x *EgressRules) GetDeny() []string {
 		return x.Deny
 	}
 	return nil
+}
+
+func (x *EgressRules) GetDnsServers() []string {
+	if x != nil {
+		return x.DnsServers
+	}
+	return nil
+}
+
+func (x *EgressRules) GetNoDns() bool {
+	if x != nil {
+		return x.NoDns
+	}
+	return false
+}
+
+func (x *EgressRules) GetInjectHosts() []string {
+	if x != nil {
+		return x.InjectHosts
+	}
+	return nil
+}
+
+func (x *EgressRules) GetProxied() bool {
+	if x != nil {
+		return x.Proxied
+	}
+	return false
+}
+
+func (x *EgressRules) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
 }
 
 // Ports configures how the proxy reaches a sandbox's ports, except the agent's.
@@ -5664,6 +5714,95 @@ func (x *SetEgressResponse) GetSandbox() *Sandbox {
 	return nil
 }
 
+type SetEgressCredentialsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// types.EgressCredentials as JSON, the form in which the node passes them to its egress filter.
+	Credentials   []byte `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEgressCredentialsRequest) Reset() {
+	*x = SetEgressCredentialsRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEgressCredentialsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEgressCredentialsRequest) ProtoMessage() {}
+
+func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
+func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *SetEgressCredentialsRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetEgressCredentialsRequest) GetCredentials() []byte {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+type SetEgressCredentialsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetEgressCredentialsResponse) Reset() {
+	*x = SetEgressCredentialsResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetEgressCredentialsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetEgressCredentialsResponse) ProtoMessage() {}
+
+func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
+func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+}
+
 type EgressLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -5676,7 +5815,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +5827,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5840,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -5746,7 +5885,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5758,7 +5897,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5771,7 +5910,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -5867,7 +6006,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +6018,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +6031,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -5913,7 +6052,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6064,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6077,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -5979,7 +6118,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5991,7 +6130,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6004,7 +6143,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -6072,7 +6211,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6223,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6236,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -6118,7 +6257,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6269,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6282,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -6181,7 +6320,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6332,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6345,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -6253,7 +6392,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6265,7 +6404,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6278,7 +6417,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -6332,7 +6471,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6483,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6496,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -6514,7 +6653,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6665,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6539,7 +6678,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BuildStep) GetType() string {
@@ -6579,7 +6718,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6591,7 +6730,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6604,7 +6743,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -6627,7 +6766,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6778,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6652,7 +6791,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6717,7 +6856,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6729,7 +6868,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6742,7 +6881,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -6874,7 +7013,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +7025,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +7038,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -6924,7 +7063,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7075,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6949,7 +7088,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 type Load struct {
@@ -6971,7 +7110,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6983,7 +7122,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6996,7 +7135,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7416,7 +7555,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tmilli_cpu\x18\x01 \x01(\x03R\bmilliCpu\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xcc\v\n" +
+	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xe6\v\n" +
 	"\aSandbox\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1f\n" +
@@ -7461,13 +7600,20 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0fnetwork_address\x18  \x01(\tR\x0enetworkAddress\x12\x16\n" +
 	"\x06engine\x18! \x01(\tR\x06engine\x12%\n" +
 	"\x0eengine_version\x18\" \x01(\tR\rengineVersion\x12-\n" +
-	"\x06egress\x18# \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x1a;\n" +
+	"\x06egress\x18# \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12\x18\n" +
+	"\aresumes\x18$ \x01(\x03R\aresumes\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"7\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc8\x01\n" +
 	"\vEgressRules\x12\x14\n" +
 	"\x05allow\x18\x01 \x03(\tR\x05allow\x12\x12\n" +
-	"\x04deny\x18\x02 \x03(\tR\x04deny\"I\n" +
+	"\x04deny\x18\x02 \x03(\tR\x04deny\x12\x1f\n" +
+	"\vdns_servers\x18\x03 \x03(\tR\n" +
+	"dnsServers\x12\x15\n" +
+	"\x06no_dns\x18\x04 \x01(\bR\x05noDns\x12!\n" +
+	"\finject_hosts\x18\x05 \x03(\tR\vinjectHosts\x12\x18\n" +
+	"\aproxied\x18\x06 \x01(\bR\aproxied\x12\x1a\n" +
+	"\brevision\x18\a \x01(\tR\brevision\"I\n" +
 	"\x05Ports\x12\x16\n" +
 	"\x06closed\x18\x01 \x01(\bR\x06closed\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
@@ -7543,7 +7689,11 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x06egress\x18\x02 \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\"@\n" +
 	"\x11SetEgressResponse\x12+\n" +
-	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"j\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"O\n" +
+	"\x1bSetEgressCredentialsRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
+	"\vcredentials\x18\x02 \x01(\fR\vcredentials\"\x1e\n" +
+	"\x1cSetEgressCredentialsResponse\"j\n" +
 	"\x10EgressLogRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x05after\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05after\x12\x14\n" +
@@ -7700,7 +7850,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xea\x13\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xd1\x14\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -7708,7 +7858,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"SetTimeout\x12\x1b.agent.v1.SetTimeoutRequest\x1a\x1c.agent.v1.SetTimeoutResponse\x12D\n" +
 	"\tSetEgress\x12\x1a.agent.v1.SetEgressRequest\x1a\x1b.agent.v1.SetEgressResponse\x12D\n" +
-	"\tEgressLog\x12\x1a.agent.v1.EgressLogRequest\x1a\x1b.agent.v1.EgressLogResponse\x12>\n" +
+	"\tEgressLog\x12\x1a.agent.v1.EgressLogRequest\x1a\x1b.agent.v1.EgressLogResponse\x12e\n" +
+	"\x14SetEgressCredentials\x12%.agent.v1.SetEgressCredentialsRequest\x1a&.agent.v1.SetEgressCredentialsResponse\x12>\n" +
 	"\aMetrics\x12\x18.agent.v1.MetricsRequest\x1a\x19.agent.v1.MetricsResponse\x125\n" +
 	"\x04Logs\x12\x15.agent.v1.LogsRequest\x1a\x16.agent.v1.LogsResponse\x128\n" +
 	"\x05Build\x12\x16.agent.v1.BuildRequest\x1a\x17.agent.v1.BuildResponse\x12A\n" +
@@ -7754,129 +7905,131 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
 var file_agent_v1_agent_proto_goTypes = []any{
-	(CheckpointKind)(0),              // 0: agent.v1.CheckpointKind
-	(State)(0),                       // 1: agent.v1.State
-	(BuildState)(0),                  // 2: agent.v1.BuildState
-	(*ListConnectionsRequest)(nil),   // 3: agent.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),  // 4: agent.v1.ListConnectionsResponse
-	(*NodeConnection)(nil),           // 5: agent.v1.NodeConnection
-	(*SetNetworksRequest)(nil),       // 6: agent.v1.SetNetworksRequest
-	(*NetworkLink)(nil),              // 7: agent.v1.NetworkLink
-	(*NetworkMachine)(nil),           // 8: agent.v1.NetworkMachine
-	(*NetworkOpening)(nil),           // 9: agent.v1.NetworkOpening
-	(*NetworkName)(nil),              // 10: agent.v1.NetworkName
-	(*SetNetworksResponse)(nil),      // 11: agent.v1.SetNetworksResponse
-	(*NetworkMember)(nil),            // 12: agent.v1.NetworkMember
-	(*NetworkPeer)(nil),              // 13: agent.v1.NetworkPeer
-	(*Volume)(nil),                   // 14: agent.v1.Volume
-	(*Storage)(nil),                  // 15: agent.v1.Storage
-	(*PutVolumeRequest)(nil),         // 16: agent.v1.PutVolumeRequest
-	(*PutVolumeResponse)(nil),        // 17: agent.v1.PutVolumeResponse
-	(*RemoveVolumeRequest)(nil),      // 18: agent.v1.RemoveVolumeRequest
-	(*RemoveVolumeResponse)(nil),     // 19: agent.v1.RemoveVolumeResponse
-	(*ResizeVolumeRequest)(nil),      // 20: agent.v1.ResizeVolumeRequest
-	(*ResizeVolumeResponse)(nil),     // 21: agent.v1.ResizeVolumeResponse
-	(*ReleaseVolumeRequest)(nil),     // 22: agent.v1.ReleaseVolumeRequest
-	(*ReleaseVolumeResponse)(nil),    // 23: agent.v1.ReleaseVolumeResponse
-	(*ListVolumesRequest)(nil),       // 24: agent.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),      // 25: agent.v1.ListVolumesResponse
-	(*MeasureVolumeRequest)(nil),     // 26: agent.v1.MeasureVolumeRequest
-	(*MeasureVolumeResponse)(nil),    // 27: agent.v1.MeasureVolumeResponse
-	(*ProbeStorageRequest)(nil),      // 28: agent.v1.ProbeStorageRequest
-	(*ProbeStorageResponse)(nil),     // 29: agent.v1.ProbeStorageResponse
-	(*VolumeMount)(nil),              // 30: agent.v1.VolumeMount
-	(*Peer)(nil),                     // 31: agent.v1.Peer
-	(*FetchRequest)(nil),             // 32: agent.v1.FetchRequest
-	(*FetchResponse)(nil),            // 33: agent.v1.FetchResponse
-	(*StoreRequest)(nil),             // 34: agent.v1.StoreRequest
-	(*StoreResponse)(nil),            // 35: agent.v1.StoreResponse
-	(*Parcel)(nil),                   // 36: agent.v1.Parcel
-	(*DepartRequest)(nil),            // 37: agent.v1.DepartRequest
-	(*DepartResponse)(nil),           // 38: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),           // 39: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),          // 40: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),            // 41: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),           // 42: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),            // 43: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),           // 44: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),            // 45: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),           // 46: agent.v1.ForgetResponse
-	(*GuardRequest)(nil),             // 47: agent.v1.GuardRequest
-	(*GuardResponse)(nil),            // 48: agent.v1.GuardResponse
-	(*Checkpoint)(nil),               // 49: agent.v1.Checkpoint
-	(*GuestSettings)(nil),            // 50: agent.v1.GuestSettings
-	(*PauseRequest)(nil),             // 51: agent.v1.PauseRequest
-	(*PauseResponse)(nil),            // 52: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),            // 53: agent.v1.ResumeRequest
-	(*ResumeResponse)(nil),           // 54: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),          // 55: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),         // 56: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),          // 57: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),         // 58: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),  // 59: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil), // 60: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),       // 61: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),      // 62: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),           // 63: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),          // 64: agent.v1.PutFileResponse
-	(*PushRequest)(nil),              // 65: agent.v1.PushRequest
-	(*PushResponse)(nil),             // 66: agent.v1.PushResponse
-	(*ImageConfig)(nil),              // 67: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),     // 68: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),    // 69: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                // 70: agent.v1.Resources
-	(*Sandbox)(nil),                  // 71: agent.v1.Sandbox
-	(*EgressRules)(nil),              // 72: agent.v1.EgressRules
-	(*Ports)(nil),                    // 73: agent.v1.Ports
-	(*CreateRequest)(nil),            // 74: agent.v1.CreateRequest
-	(*CreateResponse)(nil),           // 75: agent.v1.CreateResponse
-	(*GetRequest)(nil),               // 76: agent.v1.GetRequest
-	(*GetResponse)(nil),              // 77: agent.v1.GetResponse
-	(*KillRequest)(nil),              // 78: agent.v1.KillRequest
-	(*KillResponse)(nil),             // 79: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),        // 80: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),       // 81: agent.v1.SetTimeoutResponse
-	(*SetEgressRequest)(nil),         // 82: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),        // 83: agent.v1.SetEgressResponse
-	(*EgressLogRequest)(nil),         // 84: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),              // 85: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),        // 86: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),           // 87: agent.v1.MetricsRequest
-	(*MetricSample)(nil),             // 88: agent.v1.MetricSample
-	(*MetricsResponse)(nil),          // 89: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),              // 90: agent.v1.LogsRequest
-	(*LogEntry)(nil),                 // 91: agent.v1.LogEntry
-	(*LogsResponse)(nil),             // 92: agent.v1.LogsResponse
-	(*BuildRequest)(nil),             // 93: agent.v1.BuildRequest
-	(*BuildStep)(nil),                // 94: agent.v1.BuildStep
-	(*BuildResponse)(nil),            // 95: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),          // 96: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),         // 97: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),    // 98: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),   // 99: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                     // 100: agent.v1.Load
-	nil,                              // 101: agent.v1.Storage.ParametersEntry
-	nil,                              // 102: agent.v1.FetchRequest.KeysEntry
-	nil,                              // 103: agent.v1.StoreRequest.KeysEntry
-	nil,                              // 104: agent.v1.ReceiveRequest.KeysEntry
-	nil,                              // 105: agent.v1.GuestSettings.EnvEntry
-	nil,                              // 106: agent.v1.ImageConfig.LabelsEntry
-	nil,                              // 107: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                              // 108: agent.v1.Sandbox.MetadataEntry
-	nil,                              // 109: agent.v1.CreateRequest.MetadataEntry
-	nil,                              // 110: agent.v1.CreateRequest.EnvEntry
-	nil,                              // 111: agent.v1.CreateRequest.KeysEntry
-	nil,                              // 112: agent.v1.LogEntry.FieldsEntry
-	nil,                              // 113: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),    // 114: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 115: google.protobuf.Duration
+	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
+	(State)(0),                           // 1: agent.v1.State
+	(BuildState)(0),                      // 2: agent.v1.BuildState
+	(*ListConnectionsRequest)(nil),       // 3: agent.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),      // 4: agent.v1.ListConnectionsResponse
+	(*NodeConnection)(nil),               // 5: agent.v1.NodeConnection
+	(*SetNetworksRequest)(nil),           // 6: agent.v1.SetNetworksRequest
+	(*NetworkLink)(nil),                  // 7: agent.v1.NetworkLink
+	(*NetworkMachine)(nil),               // 8: agent.v1.NetworkMachine
+	(*NetworkOpening)(nil),               // 9: agent.v1.NetworkOpening
+	(*NetworkName)(nil),                  // 10: agent.v1.NetworkName
+	(*SetNetworksResponse)(nil),          // 11: agent.v1.SetNetworksResponse
+	(*NetworkMember)(nil),                // 12: agent.v1.NetworkMember
+	(*NetworkPeer)(nil),                  // 13: agent.v1.NetworkPeer
+	(*Volume)(nil),                       // 14: agent.v1.Volume
+	(*Storage)(nil),                      // 15: agent.v1.Storage
+	(*PutVolumeRequest)(nil),             // 16: agent.v1.PutVolumeRequest
+	(*PutVolumeResponse)(nil),            // 17: agent.v1.PutVolumeResponse
+	(*RemoveVolumeRequest)(nil),          // 18: agent.v1.RemoveVolumeRequest
+	(*RemoveVolumeResponse)(nil),         // 19: agent.v1.RemoveVolumeResponse
+	(*ResizeVolumeRequest)(nil),          // 20: agent.v1.ResizeVolumeRequest
+	(*ResizeVolumeResponse)(nil),         // 21: agent.v1.ResizeVolumeResponse
+	(*ReleaseVolumeRequest)(nil),         // 22: agent.v1.ReleaseVolumeRequest
+	(*ReleaseVolumeResponse)(nil),        // 23: agent.v1.ReleaseVolumeResponse
+	(*ListVolumesRequest)(nil),           // 24: agent.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),          // 25: agent.v1.ListVolumesResponse
+	(*MeasureVolumeRequest)(nil),         // 26: agent.v1.MeasureVolumeRequest
+	(*MeasureVolumeResponse)(nil),        // 27: agent.v1.MeasureVolumeResponse
+	(*ProbeStorageRequest)(nil),          // 28: agent.v1.ProbeStorageRequest
+	(*ProbeStorageResponse)(nil),         // 29: agent.v1.ProbeStorageResponse
+	(*VolumeMount)(nil),                  // 30: agent.v1.VolumeMount
+	(*Peer)(nil),                         // 31: agent.v1.Peer
+	(*FetchRequest)(nil),                 // 32: agent.v1.FetchRequest
+	(*FetchResponse)(nil),                // 33: agent.v1.FetchResponse
+	(*StoreRequest)(nil),                 // 34: agent.v1.StoreRequest
+	(*StoreResponse)(nil),                // 35: agent.v1.StoreResponse
+	(*Parcel)(nil),                       // 36: agent.v1.Parcel
+	(*DepartRequest)(nil),                // 37: agent.v1.DepartRequest
+	(*DepartResponse)(nil),               // 38: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),               // 39: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),              // 40: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),                // 41: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),               // 42: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),                // 43: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),               // 44: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),                // 45: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),               // 46: agent.v1.ForgetResponse
+	(*GuardRequest)(nil),                 // 47: agent.v1.GuardRequest
+	(*GuardResponse)(nil),                // 48: agent.v1.GuardResponse
+	(*Checkpoint)(nil),                   // 49: agent.v1.Checkpoint
+	(*GuestSettings)(nil),                // 50: agent.v1.GuestSettings
+	(*PauseRequest)(nil),                 // 51: agent.v1.PauseRequest
+	(*PauseResponse)(nil),                // 52: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),                // 53: agent.v1.ResumeRequest
+	(*ResumeResponse)(nil),               // 54: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),              // 55: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),             // 56: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),              // 57: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),             // 58: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),      // 59: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil),     // 60: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),           // 61: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),          // 62: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),               // 63: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),              // 64: agent.v1.PutFileResponse
+	(*PushRequest)(nil),                  // 65: agent.v1.PushRequest
+	(*PushResponse)(nil),                 // 66: agent.v1.PushResponse
+	(*ImageConfig)(nil),                  // 67: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),         // 68: agent.v1.DescribeImageRequest
+	(*DescribeImageResponse)(nil),        // 69: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 70: agent.v1.Resources
+	(*Sandbox)(nil),                      // 71: agent.v1.Sandbox
+	(*EgressRules)(nil),                  // 72: agent.v1.EgressRules
+	(*Ports)(nil),                        // 73: agent.v1.Ports
+	(*CreateRequest)(nil),                // 74: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 75: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 76: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 77: agent.v1.GetResponse
+	(*KillRequest)(nil),                  // 78: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 79: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 80: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 81: agent.v1.SetTimeoutResponse
+	(*SetEgressRequest)(nil),             // 82: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 83: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 84: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 85: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 86: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 87: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 88: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 89: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 90: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 91: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 92: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 93: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 94: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 95: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 96: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 97: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 98: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 99: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 100: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 101: agent.v1.RemoveTemplateResponse
+	(*Load)(nil),                         // 102: agent.v1.Load
+	nil,                                  // 103: agent.v1.Storage.ParametersEntry
+	nil,                                  // 104: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 105: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 106: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 107: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 108: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 109: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 110: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 111: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 112: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 113: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 114: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 115: agent.v1.BuildRequest.RunEnvEntry
+	(*timestamppb.Timestamp)(nil),        // 116: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 117: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	114, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	115, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	116, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	117, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -7885,111 +8038,111 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	101, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	103, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	114, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	116, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	115, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	117, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	102, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	104, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	103, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	105, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	115, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	115, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	115, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	117, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	117, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	117, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	100, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	102, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	104, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	106, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	102, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	102, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	100, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	102, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	102, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	114, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	116, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	105, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	107, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	115, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	102, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	117, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	102, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	102, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	106, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	108, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	107, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	109, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	108, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	114, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	114, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	114, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	110, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	116, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	116, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	116, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	114, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	116, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	115, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	115, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	117, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	117, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	109, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	110, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	115, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	111, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	112, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	117, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	111, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	113, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	100, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	102, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	115, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	117, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 94: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 95: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 96: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	114, // 97: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	85,  // 98: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	114, // 99: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	114, // 100: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	114, // 101: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	88,  // 102: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	114, // 103: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	114, // 104: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	112, // 105: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	91,  // 106: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	116, // 96: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	116, // 97: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	87,  // 98: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	116, // 99: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	116, // 100: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	116, // 101: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	90,  // 102: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	116, // 103: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	116, // 104: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	114, // 105: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	93,  // 106: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 107: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	94,  // 108: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	96,  // 108: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
 	70,  // 109: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	67,  // 110: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	113, // 111: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	115, // 111: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 112: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	115, // 113: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	117, // 113: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 114: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	91,  // 115: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	93,  // 115: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 116: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
 	49,  // 117: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	70,  // 118: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
@@ -8001,77 +8154,79 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	78,  // 124: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
 	80,  // 125: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
 	82,  // 126: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	84,  // 127: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	87,  // 128: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	90,  // 129: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	93,  // 130: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	96,  // 131: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 132: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 133: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 134: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	98,  // 135: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 136: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 137: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 138: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 139: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 140: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 141: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 142: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 143: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 144: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 145: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 146: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 147: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 148: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 149: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 150: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 151: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 152: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 153: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 154: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 155: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 156: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 157: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 158: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 159: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 160: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 161: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 162: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 163: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	86,  // 164: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	89,  // 165: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	92,  // 166: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	95,  // 167: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	97,  // 168: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 169: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 170: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 171: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	99,  // 172: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 173: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 174: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 175: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 176: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 177: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 178: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 179: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 180: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 181: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 182: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 183: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 184: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 185: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 186: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 187: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 188: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 189: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 190: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 191: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 192: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 193: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 194: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 195: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	159, // [159:196] is the sub-list for method output_type
-	122, // [122:159] is the sub-list for method input_type
+	86,  // 127: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	84,  // 128: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	89,  // 129: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	92,  // 130: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	95,  // 131: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	98,  // 132: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 133: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 134: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 135: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	100, // 136: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 137: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 138: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 139: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 140: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 141: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 142: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 143: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 144: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 145: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 146: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 147: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 148: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 149: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 150: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 151: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 152: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 153: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 154: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 155: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 156: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 157: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 158: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 159: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 160: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 161: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 162: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 163: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 164: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	88,  // 165: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	85,  // 166: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	91,  // 167: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	94,  // 168: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	97,  // 169: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	99,  // 170: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 171: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 172: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 173: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	101, // 174: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 175: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 176: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 177: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 178: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 179: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 180: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 181: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 182: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 183: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 184: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 185: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 186: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 187: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 188: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 189: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 190: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 191: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 192: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 193: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 194: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 195: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 196: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 197: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	160, // [160:198] is the sub-list for method output_type
+	122, // [122:160] is the sub-list for method input_type
 	122, // [122:122] is the sub-list for extension type_name
 	122, // [122:122] is the sub-list for extension extendee
 	0,   // [0:122] is the sub-list for field type_name
@@ -8089,7 +8244,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   111,
+			NumMessages:   113,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -276,8 +276,10 @@ type RegisterResponse struct {
 	// SHA-256 digests, in hex, of the sentry binaries of all releases that a server of the cluster has run. A node accepts no other
 	// sentry from a peer or the bucket. Servers of 0.1 and 0.2 send none.
 	TrustedSentries []string `protobuf:"bytes,4,rep,name=trusted_sentries,json=trustedSentries,proto3" json:"trusted_sentries,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The certificate of the egress CA as PEM, for sandboxes with header injection. Servers of 0.1 and 0.2 send none.
+	EgressCa      string `protobuf:"bytes,5,opt,name=egress_ca,json=egressCa,proto3" json:"egress_ca,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
@@ -336,6 +338,13 @@ func (x *RegisterResponse) GetTrustedSentries() []string {
 		return x.TrustedSentries
 	}
 	return nil
+}
+
+func (x *RegisterResponse) GetEgressCa() string {
+	if x != nil {
+		return x.EgressCa
+	}
+	return ""
 }
 
 type ReportRequest struct {
@@ -877,12 +886,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Engine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
-	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xab\x01\n" +
+	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xc8\x01\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x03R\x05epoch\x12!\n" +
 	"\ftoken_secret\x18\x02 \x01(\fR\vtokenSecret\x123\n" +
 	"\x15acknowledged_sequence\x18\x03 \x01(\x03R\x14acknowledgedSequence\x12)\n" +
-	"\x10trusted_sentries\x18\x04 \x03(\tR\x0ftrustedSentries\"\xa1\x03\n" +
+	"\x10trusted_sentries\x18\x04 \x03(\tR\x0ftrustedSentries\x12\x1b\n" +
+	"\tegress_ca\x18\x05 \x01(\tR\begressCa\"\xa1\x03\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x03R\x05epoch\x12)\n" +

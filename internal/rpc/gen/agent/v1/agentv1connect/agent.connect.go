@@ -46,6 +46,9 @@ const (
 	AgentServiceSetEgressProcedure = "/agent.v1.AgentService/SetEgress"
 	// AgentServiceEgressLogProcedure is the fully-qualified name of the AgentService's EgressLog RPC.
 	AgentServiceEgressLogProcedure = "/agent.v1.AgentService/EgressLog"
+	// AgentServiceSetEgressCredentialsProcedure is the fully-qualified name of the AgentService's
+	// SetEgressCredentials RPC.
+	AgentServiceSetEgressCredentialsProcedure = "/agent.v1.AgentService/SetEgressCredentials"
 	// AgentServiceMetricsProcedure is the fully-qualified name of the AgentService's Metrics RPC.
 	AgentServiceMetricsProcedure = "/agent.v1.AgentService/Metrics"
 	// AgentServiceLogsProcedure is the fully-qualified name of the AgentService's Logs RPC.
@@ -135,6 +138,9 @@ type AgentServiceClient interface {
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
 	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
 	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
+	// SetEgressCredentials gives a sandbox's egress filter the values to inject. The node keeps them in memory only, and ignores them unless
+	// the sandbox has a network and rules of that revision. Nodes of earlier versions return UNIMPLEMENTED.
+	SetEgressCredentials(context.Context, *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Build starts building a template's image, or joins a build of the same template that is in progress.
@@ -249,6 +255,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AgentServiceEgressLogProcedure,
 			connect.WithSchema(agentServiceMethods.ByName("EgressLog")),
+			connect.WithClientOptions(opts...),
+		),
+		setEgressCredentials: connect.NewClient[v1.SetEgressCredentialsRequest, v1.SetEgressCredentialsResponse](
+			httpClient,
+			baseURL+AgentServiceSetEgressCredentialsProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("SetEgressCredentials")),
 			connect.WithClientOptions(opts...),
 		),
 		metrics: connect.NewClient[v1.MetricsRequest, v1.MetricsResponse](
@@ -442,43 +454,44 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // agentServiceClient implements AgentServiceClient.
 type agentServiceClient struct {
-	create           *connect.Client[v1.CreateRequest, v1.CreateResponse]
-	get              *connect.Client[v1.GetRequest, v1.GetResponse]
-	kill             *connect.Client[v1.KillRequest, v1.KillResponse]
-	setTimeout       *connect.Client[v1.SetTimeoutRequest, v1.SetTimeoutResponse]
-	setEgress        *connect.Client[v1.SetEgressRequest, v1.SetEgressResponse]
-	egressLog        *connect.Client[v1.EgressLogRequest, v1.EgressLogResponse]
-	metrics          *connect.Client[v1.MetricsRequest, v1.MetricsResponse]
-	logs             *connect.Client[v1.LogsRequest, v1.LogsResponse]
-	build            *connect.Client[v1.BuildRequest, v1.BuildResponse]
-	getBuild         *connect.Client[v1.GetBuildRequest, v1.GetBuildResponse]
-	cancelBuild      *connect.Client[v1.CancelBuildRequest, v1.CancelBuildResponse]
-	putFile          *connect.Client[v1.PutFileRequest, v1.PutFileResponse]
-	push             *connect.Client[v1.PushRequest, v1.PushResponse]
-	removeTemplate   *connect.Client[v1.RemoveTemplateRequest, v1.RemoveTemplateResponse]
-	describeImage    *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
-	pause            *connect.Client[v1.PauseRequest, v1.PauseResponse]
-	resume           *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
-	snapshot         *connect.Client[v1.SnapshotRequest, v1.SnapshotResponse]
-	rollback         *connect.Client[v1.RollbackRequest, v1.RollbackResponse]
-	removeCheckpoint *connect.Client[v1.RemoveCheckpointRequest, v1.RemoveCheckpointResponse]
-	fetch            *connect.Client[v1.FetchRequest, v1.FetchResponse]
-	store            *connect.Client[v1.StoreRequest, v1.StoreResponse]
-	depart           *connect.Client[v1.DepartRequest, v1.DepartResponse]
-	receive          *connect.Client[v1.ReceiveRequest, v1.ReceiveResponse]
-	arrive           *connect.Client[v1.ArriveRequest, v1.ArriveResponse]
-	_return          *connect.Client[v1.ReturnRequest, v1.ReturnResponse]
-	forget           *connect.Client[v1.ForgetRequest, v1.ForgetResponse]
-	guard            *connect.Client[v1.GuardRequest, v1.GuardResponse]
-	putVolume        *connect.Client[v1.PutVolumeRequest, v1.PutVolumeResponse]
-	removeVolume     *connect.Client[v1.RemoveVolumeRequest, v1.RemoveVolumeResponse]
-	resizeVolume     *connect.Client[v1.ResizeVolumeRequest, v1.ResizeVolumeResponse]
-	releaseVolume    *connect.Client[v1.ReleaseVolumeRequest, v1.ReleaseVolumeResponse]
-	listVolumes      *connect.Client[v1.ListVolumesRequest, v1.ListVolumesResponse]
-	measureVolume    *connect.Client[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse]
-	probeStorage     *connect.Client[v1.ProbeStorageRequest, v1.ProbeStorageResponse]
-	setNetworks      *connect.Client[v1.SetNetworksRequest, v1.SetNetworksResponse]
-	listConnections  *connect.Client[v1.ListConnectionsRequest, v1.ListConnectionsResponse]
+	create               *connect.Client[v1.CreateRequest, v1.CreateResponse]
+	get                  *connect.Client[v1.GetRequest, v1.GetResponse]
+	kill                 *connect.Client[v1.KillRequest, v1.KillResponse]
+	setTimeout           *connect.Client[v1.SetTimeoutRequest, v1.SetTimeoutResponse]
+	setEgress            *connect.Client[v1.SetEgressRequest, v1.SetEgressResponse]
+	egressLog            *connect.Client[v1.EgressLogRequest, v1.EgressLogResponse]
+	setEgressCredentials *connect.Client[v1.SetEgressCredentialsRequest, v1.SetEgressCredentialsResponse]
+	metrics              *connect.Client[v1.MetricsRequest, v1.MetricsResponse]
+	logs                 *connect.Client[v1.LogsRequest, v1.LogsResponse]
+	build                *connect.Client[v1.BuildRequest, v1.BuildResponse]
+	getBuild             *connect.Client[v1.GetBuildRequest, v1.GetBuildResponse]
+	cancelBuild          *connect.Client[v1.CancelBuildRequest, v1.CancelBuildResponse]
+	putFile              *connect.Client[v1.PutFileRequest, v1.PutFileResponse]
+	push                 *connect.Client[v1.PushRequest, v1.PushResponse]
+	removeTemplate       *connect.Client[v1.RemoveTemplateRequest, v1.RemoveTemplateResponse]
+	describeImage        *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
+	pause                *connect.Client[v1.PauseRequest, v1.PauseResponse]
+	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
+	snapshot             *connect.Client[v1.SnapshotRequest, v1.SnapshotResponse]
+	rollback             *connect.Client[v1.RollbackRequest, v1.RollbackResponse]
+	removeCheckpoint     *connect.Client[v1.RemoveCheckpointRequest, v1.RemoveCheckpointResponse]
+	fetch                *connect.Client[v1.FetchRequest, v1.FetchResponse]
+	store                *connect.Client[v1.StoreRequest, v1.StoreResponse]
+	depart               *connect.Client[v1.DepartRequest, v1.DepartResponse]
+	receive              *connect.Client[v1.ReceiveRequest, v1.ReceiveResponse]
+	arrive               *connect.Client[v1.ArriveRequest, v1.ArriveResponse]
+	_return              *connect.Client[v1.ReturnRequest, v1.ReturnResponse]
+	forget               *connect.Client[v1.ForgetRequest, v1.ForgetResponse]
+	guard                *connect.Client[v1.GuardRequest, v1.GuardResponse]
+	putVolume            *connect.Client[v1.PutVolumeRequest, v1.PutVolumeResponse]
+	removeVolume         *connect.Client[v1.RemoveVolumeRequest, v1.RemoveVolumeResponse]
+	resizeVolume         *connect.Client[v1.ResizeVolumeRequest, v1.ResizeVolumeResponse]
+	releaseVolume        *connect.Client[v1.ReleaseVolumeRequest, v1.ReleaseVolumeResponse]
+	listVolumes          *connect.Client[v1.ListVolumesRequest, v1.ListVolumesResponse]
+	measureVolume        *connect.Client[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse]
+	probeStorage         *connect.Client[v1.ProbeStorageRequest, v1.ProbeStorageResponse]
+	setNetworks          *connect.Client[v1.SetNetworksRequest, v1.SetNetworksResponse]
+	listConnections      *connect.Client[v1.ListConnectionsRequest, v1.ListConnectionsResponse]
 }
 
 // Create calls agent.v1.AgentService.Create.
@@ -529,6 +542,15 @@ func (c *agentServiceClient) SetEgress(ctx context.Context, req *v1.SetEgressReq
 // EgressLog calls agent.v1.AgentService.EgressLog.
 func (c *agentServiceClient) EgressLog(ctx context.Context, req *v1.EgressLogRequest) (*v1.EgressLogResponse, error) {
 	response, err := c.egressLog.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetEgressCredentials calls agent.v1.AgentService.SetEgressCredentials.
+func (c *agentServiceClient) SetEgressCredentials(ctx context.Context, req *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error) {
+	response, err := c.setEgressCredentials.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -827,6 +849,9 @@ type AgentServiceHandler interface {
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
 	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
 	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
+	// SetEgressCredentials gives a sandbox's egress filter the values to inject. The node keeps them in memory only, and ignores them unless
+	// the sandbox has a network and rules of that revision. Nodes of earlier versions return UNIMPLEMENTED.
+	SetEgressCredentials(context.Context, *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Build starts building a template's image, or joins a build of the same template that is in progress.
@@ -937,6 +962,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceEgressLogProcedure,
 		svc.EgressLog,
 		connect.WithSchema(agentServiceMethods.ByName("EgressLog")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceSetEgressCredentialsHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceSetEgressCredentialsProcedure,
+		svc.SetEgressCredentials,
+		connect.WithSchema(agentServiceMethods.ByName("SetEgressCredentials")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceMetricsHandler := connect.NewUnaryHandlerSimple(
@@ -1139,6 +1170,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceSetEgressHandler.ServeHTTP(w, r)
 		case AgentServiceEgressLogProcedure:
 			agentServiceEgressLogHandler.ServeHTTP(w, r)
+		case AgentServiceSetEgressCredentialsProcedure:
+			agentServiceSetEgressCredentialsHandler.ServeHTTP(w, r)
 		case AgentServiceMetricsProcedure:
 			agentServiceMetricsHandler.ServeHTTP(w, r)
 		case AgentServiceLogsProcedure:
@@ -1232,6 +1265,10 @@ func (UnimplementedAgentServiceHandler) SetEgress(context.Context, *v1.SetEgress
 
 func (UnimplementedAgentServiceHandler) EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.EgressLog is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) SetEgressCredentials(context.Context, *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.SetEgressCredentials is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error) {
