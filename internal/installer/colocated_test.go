@@ -31,7 +31,7 @@ func TestSplitProxies(t *testing.T) {
 	if all.Hosts[1].Settings["debug-addr"] == "" {
 		t.Error("the node has lost a setting")
 	}
-	if _, _, err := splitProxies(list(t, "[server]\ns\nb\n[node]\nb-proxy\n[proxy]\nb")); err == nil || !strings.Contains(err.Error(), "rename that host") {
+	if _, _, err := splitProxies(list(t, "[server]\ns\n[node]\nb\nb-proxy\n[proxy]\nb")); err == nil || !strings.Contains(err.Error(), "rename that host") {
 		t.Errorf("duplicate name: %v; want an error with a remedy", err)
 	}
 }

@@ -20,11 +20,14 @@ func (in *Installer) openPorts() []string {
 		}
 		out = append(out, v.clientPorts()...)
 		address := addressOf(v.host, v.conn.Address(), v.facts)
-		switch {
-		case v.host.Server && len(in.cfg.Inventory.Hosts) > 1:
-			out = append(out, OpenPort(v.host.Name, net.JoinHostPort(address, clusterPort), v.facts.system()))
-		case v.host.Node && !v.host.Server:
-			out = append(out, OpenPort(v.host.Name, net.JoinHostPort(address, v.nodePort()), v.facts.system()))
+		cluster, store, node := in.portsOf(v)
+		for _, port := range []string{cluster, node} {
+			if port != "" && len(in.cfg.Inventory.Hosts) > 1 {
+				out = append(out, OpenPort(v.host.Name, net.JoinHostPort(address, port), v.facts.system()))
+			}
+		}
+		if store != "" {
+			out = append(out, OpenStore(v.host.Name, net.JoinHostPort(address, store), v.facts.system()))
 		}
 		if v.host.Node && len(in.cfg.Inventory.Hosts) > 1 {
 			out = append(out, OpenOverlay(v.host.Name+" ("+address+")", v.portOf("overlay-addr", overlayPort), v.facts.system()))
@@ -65,6 +68,11 @@ func (v *session) clientPorts() []string {
 // OpenPort describes a cluster port that a host's firewall must allow, with the command if the distribution has a default firewall.
 func OpenPort(name, address string, s preflight.System) string {
 	return opening(name, address, "the other hosts", s)
+}
+
+// OpenStore is like OpenPort, for the port on which servers replicate the store.
+func OpenStore(name, address string, s preflight.System) string {
+	return opening(name, address, "the other servers", s)
 }
 
 // overlayPort is the default port of overlay-addr.

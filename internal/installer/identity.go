@@ -1,6 +1,7 @@
 package installer
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,30 +10,49 @@ import (
 	"github.com/cloister-dev/cloister/internal/installer/inventory"
 )
 
-// conflicts returns the identity conflicts that prevent an installation, by host.
-func conflicts(v *inventory.Inventory, facts map[string]*Facts) map[string]string {
+// conflicts returns the identity conflicts that prevent an installation, by host. A conflict of the contact, server, blocks all hosts.
+func conflicts(v *inventory.Inventory, facts map[string]*Facts, server string) map[string]string {
 	out := make(map[string]string)
-	server := v.Server().Name
+	s := facts[server]
 	for i := range v.Hosts {
 		m := &v.Hosts[i]
 		f := facts[m.Name]
 		if f == nil {
+			if m.Server && s != nil && !s.hasStore() {
+				out[server] = fmt.Sprintf("server %s was not inspected, and may have the cluster's data: fix that host, or delete it from the inventory", m.Name)
+			}
 			continue
 		}
 		for j := range v.Hosts[:i] {
 			noteDuplicate(out, v.Hosts[j].Name, m.Name, facts)
 		}
-		switch s := facts[server]; {
-		case s == nil || m.Server || f.ClusterID == "":
+		switch {
+		case s == nil:
+		case m.Server && m.Name != server && diverged(s, f):
+			out[server] = fmt.Sprintf("%s and %s have separate copies of a cluster's data: run `cloister reset --force` on the servers whose data you do not need", server, m.Name)
+		case f.ClusterID == "":
 		case slices.ContainsFunc(s.Findings, func(f preflight.Finding) bool { return f.Check == "data directory" }): // the real cause
-		case s.Role == "" && out[server] == "":
-			out[server] = fmt.Sprintf("%s is a member of cluster %.8s, whose server is not on %s: restore a backup on %[3]s, or run `cloister reset --force` on each member to start a new cluster",
-				m.Name, f.ClusterID, server)
+		case !s.hasStore():
+			out[server] = cmp.Or(out[server], fmt.Sprintf("%s is a member of cluster %.8s, whose server is not on %s: restore a backup on %[3]s, or run `cloister reset --force` on each member to start a new cluster",
+				m.Name, f.ClusterID, server))
 		case s.ClusterID != "" && s.ClusterID != f.ClusterID:
 			out[m.Name] = otherCluster(f.ClusterID, server, s.ClusterID)
 		}
 	}
 	return out
+}
+
+// diverged reports whether a server's data may be a valid alternative to the contact's, as after a restore.
+func diverged(contact, f *Facts) bool {
+	switch {
+	case !f.hasStore(), f.ClusterID != "" && contact.ClusterID != "" && f.ClusterID != contact.ClusterID:
+		return false
+	case !f.replicated():
+		return true
+	case !contact.serves():
+		return !contact.replicated()
+	}
+	return f.serves() && !contact.lists(f)
 }
 
 func otherCluster(member, server, cluster string) string {

@@ -28,6 +28,8 @@ type Config struct {
 	Settings map[string]any
 	// Complete adds to these settings what the command's flags imply. It may be nil.
 	Complete func(settings map[string]any)
+	// Promote allows nodes that are listed as servers to become servers.
+	Promote bool
 	// Offline forbids downloading packages.
 	Offline bool
 	// Bundle is copied to the hosts in addition to the binary. It may be nil.
@@ -53,6 +55,13 @@ type Installer struct {
 	sessions []*session
 	failed   map[string]string
 	mu       sync.Mutex // guards failed
+
+	// listed is a copy of the inventory without the entries of colocated proxies, which cfg.Inventory has.
+	listed inventory.Inventory
+	// contact is the server that receives the requests about the cluster.
+	contact *session
+	// removed are the members that Apply has removed from the cluster.
+	removed []Member
 }
 
 // binaryInfo identifies this binary, for comparison with those on the hosts. sum is its size and the hash of its first bytes.
@@ -74,30 +83,38 @@ func New(cfg Config) (*Installer, error) {
 	if err = errors.Join(err, statErr); err != nil {
 		return nil, fmt.Errorf("read the cloister binary: %w", err)
 	}
-	chosen, err := limited(cfg.Inventory, cfg.Limit)
-	if err != nil {
-		return nil, err
-	}
-	var nodes map[string]string
-	if cfg.Inventory, nodes, err = splitProxies(cfg.Inventory); err != nil {
-		return nil, err
-	}
-	in := &Installer{cfg: cfg, failed: make(map[string]string)}
+	in := &Installer{cfg: cfg, listed: *cfg.Inventory, failed: make(map[string]string)}
+	in.listed.Hosts = slices.Clone(in.listed.Hosts)
 	in.self = binaryInfo{cfg.Binary, fmt.Sprintf("%d\n%x", info.Size(), sum.Sum(nil)), map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH], info.Size()}
-	for i := range cfg.Inventory.Hosts {
-		m := &cfg.Inventory.Hosts[i]
-		wanted := chosen[m.Name] || chosen[nodes[m.Name]]
-		if !wanted && !m.Server { // the server is always needed, because the others join through it
-			continue
-		}
-		v := &session{host: m, readOnly: !wanted, notify: func(text string) { in.cfg.Notify(m.Name, text) }}
-		if node, has := nodes[m.Name]; has {
-			v.node = in.find(node)
-		}
-		in.sessions = append(in.sessions, v)
+	if err := in.assignSessions(); err != nil {
+		return nil, err
 	}
 	_, err = in.computeSettings() // rejects invalid settings before the first login
 	return in, err
+}
+
+// assignSessions gives each selected host and each server a session. It can be repeated after roles have changed.
+func (in *Installer) assignSessions() error {
+	chosen, err := limited(&in.listed, in.cfg.Limit)
+	if err != nil {
+		return err
+	}
+	all, nodes, err := splitProxies(&in.listed)
+	if err != nil {
+		return err
+	}
+	for i := range all.Hosts {
+		m := &all.Hosts[i]
+		wanted := chosen[m.Name] || chosen[nodes[m.Name]]
+		if v := in.find(m.Name); v != nil {
+			v.host = m
+		} else if wanted || m.Server { // the servers are always needed, because the others join through one of them
+			notify := func(text string) { in.cfg.Notify(m.Name, text) }
+			in.sessions = append(in.sessions, &session{host: m, node: in.find(nodes[m.Name]), readOnly: !wanted, notify: notify})
+		}
+	}
+	in.cfg.Inventory, in.contact = all, in.find(all.Server().Name)
+	return nil
 }
 
 // find returns a host's session, or nil.
@@ -149,27 +166,26 @@ func (in *Installer) Plan(ctx context.Context) (Plan, error) {
 	hosts := func(v *session) bool { return v.node == nil && in.healthy(v) }
 	in.each(hosts, func(v *session) error { return v.open(ctx, in.cfg.Dialer, in.self) })
 	in.each(hosts, func(v *session) error { return in.readExisting(ctx, v) })
+	roleNotes, err := in.adjustRoles()
+	if err != nil {
+		return Plan{}, err
+	}
 	notes, err := in.computeSettings()
 	if err != nil {
 		return Plan{}, err
 	}
 	in.each(hosts, func(v *session) error { return in.inspect(ctx, v) })
 	in.each(func(v *session) bool { return v.node != nil && in.healthy(v) }, func(v *session) error { return in.inspectColocated(ctx, v) })
+	in.chooseContact()
 	if err := in.tryPorts(ctx); err != nil {
 		return Plan{}, err
 	}
 	in.compare()
-	facts := make(map[string]*Facts)
-	for _, v := range in.sessions {
-		if v.facts != nil {
-			ignore(v.facts.Findings, in.cfg.Ignore)
-			facts[v.host.Name] = v.facts
-		}
-	}
+	facts := in.chooseContact()
 	p := MakePlan(in.cfg.Inventory, facts, in.failed)
 	in.narrow(&p)
 	p.Upgrades = upgradesOf(p.Hosts, facts)
-	p.Notes = slices.Concat(notes, p.Notes, unknownChecks(facts, in.cfg.Ignore))
+	p.Notes = slices.Concat(notes, roleNotes, p.Notes, unknownChecks(facts, in.cfg.Ignore))
 	return p, context.Cause(ctx)
 }
 

@@ -42,6 +42,11 @@ func (in *Installer) narrow(p *Plan) {
 		return
 	}
 	p.Gone = nil
+	for _, w := range p.Refused() {
+		if v := in.find(w.Host); v != nil && v.readOnly { // the selected hosts may wait for it
+			p.Notes = append(p.Notes, fmt.Sprintf("%s, outside the limit: %s", w.Host, w.Refused))
+		}
+	}
 	p.Hosts = slices.DeleteFunc(p.Hosts, func(w HostPlan) bool {
 		v := in.find(w.Host)
 		return v == nil || v.readOnly

@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/installer/inventory"
 )
 
-// The steps, in execution order.
+// The steps, in execution order. A server joins before StepService.
 const (
 	StepProgram  = "program"
 	StepBundle   = "bundle"
@@ -88,13 +89,14 @@ func roleOf(m *inventory.Host) string {
 // MakePlan computes a plan. facts are by host. A host without facts was unreachable, and refused has the reason.
 func MakePlan(v *inventory.Inventory, facts map[string]*Facts, refused map[string]string) Plan {
 	var p Plan
-	server, conflict := cmp.Or(facts[v.Server().Name], &Facts{}), conflicts(v, facts)
+	contact := contactOf(v, facts).Name
+	server, conflict := cmp.Or(facts[contact], &Facts{}), conflicts(v, facts, contact)
 	for _, member := range server.Members {
 		switch {
 		case slices.Contains(v.Unassigned, member.Name):
 			p.Notes = append(p.Notes, fmt.Sprintf("%s is a %s of the cluster, but is in no role group of the inventory: it is left unchanged", member.Name, member.Role))
 		case slices.ContainsFunc(v.Hosts, func(m inventory.Host) bool { return m.Name == member.Name }) || renamed(facts, member.ID):
-		case member.Installed:
+		case inRoster(facts, member.Name):
 			p.Gone = append(p.Gone, member)
 		default:
 			p.Notes = append(p.Notes, fmt.Sprintf("%s is a %s of the cluster, but is not in the inventory: it joined without `cloister install` and is left unchanged", member.Name, member.Role))
@@ -107,12 +109,13 @@ func MakePlan(v *inventory.Inventory, facts map[string]*Facts, refused map[strin
 		m := &v.Hosts[i]
 		w := HostPlan{Host: m.Name, Role: roleOf(m), Steps: []string{}, Refused: refused[m.Name]}
 		if m.Spare {
-			p.Notes = append(p.Notes, fmt.Sprintf("%s is listed as a server, but `install` creates only one server (%s): it becomes a node", m.Name, v.Server().Name))
+			p.Notes = append(p.Notes, fmt.Sprintf("%s is listed as a server, but a cluster has at most %d: it becomes a node", m.Name, types.MaxServers))
 		}
 		if f := facts[m.Name]; f != nil && w.Refused == "" {
 			w.Findings = f.Findings
-			if w.Refused = cmp.Or(conflict[m.Name], waitsForServer(m, v, conflict), refusal(m, f)); w.Refused == "" {
+			if w.Refused = cmp.Or(conflict[m.Name], waitsForServer(m, contact, facts[contact] != nil, conflict), refusal(m, f)); w.Refused == "" {
 				w.Steps, w.Settings, w.Packages = steps(w.Role, f, server), f.Changes, f.MissingPackages
+				p.Notes = append(p.Notes, joinNotes(&w, f, server)...)
 			}
 		}
 		p.Hosts = append(p.Hosts, w)
@@ -120,12 +123,24 @@ func MakePlan(v *inventory.Inventory, facts map[string]*Facts, refused map[strin
 	return p
 }
 
-// waitsForServer leaves members unchanged while the server's identity is in doubt.
-func waitsForServer(m *inventory.Host, v *inventory.Inventory, conflict map[string]string) string {
-	if name := v.Server().Name; !m.Server && conflict[name] != "" {
-		return "waits for the server, " + name
+// waitsForServer leaves hosts unchanged while the contact's identity is in doubt.
+func waitsForServer(m *inventory.Host, contact string, inspected bool, conflict map[string]string) string {
+	if conflict[contact] != "" || m.Server && !inspected {
+		return "waits for the server, " + contact
 	}
 	return ""
+}
+
+// joinNotes explains the join of a server that the cluster already knows.
+func joinNotes(w *HostPlan, f, contact *Facts) []string {
+	switch {
+	case w.Role != RoleServer || !slices.Contains(w.Steps, StepJoin):
+	case f.Role == RoleNode:
+		return []string{w.Host + " is a node and becomes a server: it gets all secrets of the cluster, and its sandboxes continue to run"}
+	case !f.Joining && slices.ContainsFunc(contact.Members, func(m Member) bool { return m.Role == RoleServer && m.Name == w.Host }):
+		return []string{w.Host + " has lost its data: it is removed from the servers, and joins again"}
+	}
+	return nil
 }
 
 // renamed reports whether a member is in the inventory under another name.
@@ -142,9 +157,11 @@ func renamed(facts map[string]*Facts, id string) bool {
 func refusal(m *inventory.Host, f *Facts) string {
 	want := roleOf(m)
 	switch {
+	case f.replicated() && want != RoleServer:
+		return fmt.Sprintf("is a server, but is listed as a %s: list it as a server, or run `cloister leave` on it first", want)
 	case f.Role == RoleServer && want != RoleServer:
 		return "is the server of another cluster: run `cloister down --purge` on it to delete that cluster and its sandboxes"
-	case f.Role != "" && f.Role != want:
+	case f.Role != "" && f.Role != want && (f.Role != RoleNode || want != RoleServer):
 		return fmt.Sprintf("has joined a cluster as a %s, but is listed as a %s: run `cloister leave` on it first", f.Role, want)
 	case f.Name != "" && f.Name != m.Name:
 		return fmt.Sprintf("has joined as %s and cannot be renamed: list it as %[1]s, or run `cloister leave` on it first", f.Name)
@@ -159,7 +176,7 @@ func refusal(m *inventory.Host, f *Facts) string {
 	return ""
 }
 
-// steps returns what is missing on a host.
+// steps returns what is missing on a host. server is the contact.
 func steps(role string, f, server *Facts) []string {
 	out := []string{}
 	add := func(missing bool, step string) {
@@ -174,10 +191,10 @@ func steps(role string, f, server *Facts) []string {
 	add(f.NFSMissing, StepNFS)
 	before := len(out)
 	add(!f.SettingsCurrent, StepSettings)
+	join := f != server && (f.Role != role || f.Removed || server.serves() && !server.lists(f))
+	add(join && role == RoleServer, StepJoin) // after a failed join and a reboot, the service would found a second cluster
 	add(!f.ServiceCurrent, StepService)
-	known := len(server.Members) > 0 || server.ClusterID != ""
-	join := role != RoleServer && (f.Role == "" || known && !slices.ContainsFunc(server.Members, func(m Member) bool { return m.ID == f.ID }))
-	add(join, StepJoin)
+	add(join && role != RoleServer, StepJoin)
 	restart = restart || len(out) > before
 	add(!join && redirected(f, server), StepServer)
 	add(!f.Running, StepStart)
@@ -185,7 +202,12 @@ func steps(role string, f, server *Facts) []string {
 	return out
 }
 
-// redirected reports whether a member dials an address other than the one that the server will advertise.
+// redirected reports whether a member dials an address other than the one that the server will advertise. Several servers send their
+// addresses to the members themselves.
 func redirected(member, server *Facts) bool {
+	another := func(m Member) bool { return m.Role == RoleServer && m.ID != server.ID }
+	if server.replicated() && (!server.serves() || slices.ContainsFunc(server.Members, another)) {
+		return false
+	}
 	return len(member.Servers) > 0 && server.Advertise != "" && member.Servers[0] != server.Advertise
 }

@@ -25,7 +25,7 @@ func list(t *testing.T, text string) *inventory.Inventory {
 
 // TestMake plans for hosts in every state.
 func TestMake(t *testing.T) {
-	v := list(t, "[server]\ns\nspare\n[node]\nfresh\nready\nold\nother\nstranger\nown\nforeign\nbad\nsilent\n[proxy]\np")
+	v := list(t, "[server]\ns\nsecond\n[node]\nfresh\nready\nold\nother\nstranger\nown\nforeign\nbad\nsilent\n[proxy]\np")
 	ready := Facts{Installed: true, SettingsCurrent: true, ServiceCurrent: true, Running: true}
 	member := func(name, id, role string) *Facts {
 		f := ready
@@ -36,12 +36,12 @@ func TestMake(t *testing.T) {
 	server.Members = []Member{{ID: "2", Name: "ready"}, {ID: "3", Name: "old"}, {ID: "9", Name: "left", Role: RoleNode, Installed: true}, {ID: "8", Name: "alone", Role: RoleNode}, {ID: "7", Name: "was", Installed: true}}
 	old.Installed = false
 	p := MakePlan(v, map[string]*Facts{
-		"s": server, "spare": {}, "fresh": {ServiceCurrent: true}, "ready": member("ready", "2", RoleNode), "old": old, "other": member("was", "7", RoleNode),
+		"s": server, "second": {}, "fresh": {ServiceCurrent: true}, "ready": member("ready", "2", RoleNode), "old": old, "other": member("was", "7", RoleNode),
 		"stranger": member("stranger", "5", RoleNode), "own": member("", "", RoleServer), "foreign": {Foreign: "/etc/cloister.yaml"},
 		"bad": {Findings: []preflight.Finding{{Check: "disk", Level: preflight.LevelFail, Detail: "full", Remedy: "free some"}}}, "p": member("p", "6", RoleNode),
 	}, map[string]string{"silent": "nobody answers"})
 	want := map[string]string{
-		"s": "", "spare": "program settings service join start", "fresh": "program settings join start", "ready": "", "old": "program restart",
+		"s": "", "second": "program settings join service start", "fresh": "program settings join start", "ready": "", "old": "program restart",
 		"other": "has joined as was", "stranger": "join restart", "own": "server of another cluster", "foreign": "its own settings in /etc/cloister.yaml",
 		"bad": "disk: full; free some", "silent": "nobody answers", "p": "has joined a cluster as a node, but is listed as a proxy",
 	}
@@ -54,7 +54,7 @@ func TestMake(t *testing.T) {
 	if diff := cmp.Diff([]Member{{ID: "9", Name: "left", Role: RoleNode, Installed: true}}, p.Gone); diff != "" {
 		t.Error(diff)
 	}
-	if len(p.Notes) != 2 || !strings.Contains(p.Notes[0], "alone is a node of the cluster, but is not in the inventory") || !strings.Contains(p.Notes[1], "spare is listed as a server, but `install` creates only one server (s)") || len(p.Refused()) != 6 || !p.Changes() {
+	if len(p.Notes) != 1 || !strings.Contains(p.Notes[0], "alone is a node of the cluster, but is not in the inventory") || len(p.Refused()) != 6 || !p.Changes() {
 		t.Errorf("%+v", p)
 	}
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 )
 
-// tryPorts tests connectivity between the server and each new host, in the directions that the cluster needs. Both sides listen during the
+// tryPorts tests connectivity between the servers and each new host, in the directions that the cluster needs. Both sides listen during the
 // test.
 func (in *Installer) tryPorts(ctx context.Context) error {
-	server := in.server()
+	server := in.contact
 	if !in.healthy(server) {
 		return context.Cause(ctx)
 	}
-	trials := in.portTests(server)
-	if len(trials) == 1 {
+	trials := in.portTests()
+	if len(trials) < 2 {
 		return context.Cause(ctx)
 	}
 	var asked sync.WaitGroup
@@ -38,40 +38,67 @@ func (in *Installer) tryPorts(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// portTests returns the port tests of the server, first, and of the new hosts.
-func (in *Installer) portTests(server *session) []*portTest {
-	at := func(v *session, port string) string {
-		return net.JoinHostPort(addressOf(v.host, v.conn.Address(), v.facts), port)
+// portsOf returns the TCP ports that a host opens to other hosts. Those that its roles do not need are empty.
+func (in *Installer) portsOf(v *session) (cluster, store, node string) {
+	if v.host.Server {
+		cluster = v.portOf("cluster-addr", clusterPort)
 	}
-	port := server.portOf("cluster-addr", clusterPort)
-	var peers []*session
-	var nodes, fresh []string
-	for _, v := range in.sessions {
-		if v == server || !in.healthy(v) {
+	if v.host.Server && len(in.servers()) > 1 {
+		store = v.portOf("store-addr", storePort)
+	}
+	if v.host.Node && (!v.host.Server || store != "") {
+		node = v.nodePort()
+	}
+	return cluster, store, node
+}
+
+// portTests returns the port tests of the servers and of the new hosts.
+func (in *Installer) portTests() (out []*portTest) {
+	hosts := slices.DeleteFunc(slices.Clone(in.sessions), func(v *session) bool { return !in.healthy(v) })
+	if !slices.ContainsFunc(hosts, in.isNew) {
+		return nil
+	}
+	for _, v := range hosts {
+		if !v.host.Server && !in.isNew(v) {
 			continue
 		}
-		isNew := !v.facts.Running || in.cfg.Check || redirected(v.facts, server.facts)
-		if isNew {
-			peers = append(peers, v)
+		cluster, store, node := in.portsOf(v)
+		t := newPortTest(v, Request{Listen: strings.Fields(cluster + " " + store + " " + node)})
+		for _, to := range hosts {
+			if to != v && (in.isNew(v) || in.isNew(to)) {
+				in.addTarget(t, to)
+			}
 		}
-		if v.host.Node {
-			nodes = append(nodes, at(v, v.nodePort()))
-		}
-		if v.host.Node && isNew {
-			fresh = append(fresh, at(v, v.nodePort()))
-		}
-	}
-	out := []*portTest{newPortTest(server, Request{Listen: []string{port}, Dial: fresh})}
-	for _, v := range peers {
-		r := Request{Dial: []string{at(server, port)}}
-		if v.host.Node {
-			r.Listen = []string{v.nodePort()}
-		} else {
-			r.Dial = append(r.Dial, nodes...) // a proxy sends traffic to the nodes
-		}
-		out = append(out, newPortTest(v, r))
+		out = append(out, t)
 	}
 	return out
+}
+
+// isNew reports whether the connections of a host other than the contact must be tested.
+func (in *Installer) isNew(v *session) bool {
+	return v != in.contact && !v.readOnly && (!v.facts.Running || in.cfg.Check || v.facts.Role != roleOf(v.host) || redirected(v.facts, in.contact.facts))
+}
+
+// addTarget adds the ports of another host that a test's host connects to.
+func (in *Installer) addTarget(t *portTest, to *session) {
+	add := func(port string, required bool) {
+		if port == "" {
+			return
+		}
+		address := net.JoinHostPort(addressOf(to.host, to.conn.Address(), to.facts), port)
+		if t.request.Dial = append(t.request.Dial, address); required {
+			t.required = append(t.required, address)
+		}
+	}
+	from, required := t.session.host, to == in.contact // a closed port of any other host must not reject this one
+	cluster, store, node := in.portsOf(to)
+	add(cluster, required)
+	if from.Server {
+		add(store, required)
+	}
+	if from.Server || !from.Node {
+		add(node, false) // a node that cannot be dialed still works over its own link
+	}
 }
 
 // The progress steps with which a host reports that it is listening, and that it has dialed the others.
@@ -84,6 +111,8 @@ const (
 type portTest struct {
 	session *session
 	request Request
+	// required are the addresses without which the host cannot be installed.
+	required []string
 	// steps has a channel per step, which is closed when the host reports the step or fails. reached has the idempotent functions that
 	// close them.
 	steps   map[string]chan struct{}
@@ -121,7 +150,7 @@ func (in *Installer) ports(ctx context.Context, t *portTest) {
 	t.session.facts.Findings = append(t.session.facts.Findings, forInstall(t.session.host, forRole(t.session.host, a.Findings))...)
 	found := preflight.Finding{Check: "ports", Level: preflight.LevelOK, Detail: "the other hosts are reachable"}
 	if len(a.Unreachable) > 0 {
-		needed := !v.host.Server && slices.Contains(a.Unreachable, t.request.Dial[0]) // a node that cannot be dialed still works over its own link
+		needed := slices.ContainsFunc(t.required, func(address string) bool { return slices.Contains(a.Unreachable, address) })
 		found = preflight.Finding{
 			Check: "ports", Level: preflight.LevelFail, Detail: fmt.Sprintf("%s cannot reach %s", v.host.Name, strings.Join(a.Unreachable, ", ")),
 			Remedy: "open these TCP ports to the other hosts, in the host firewalls and in the cloud firewall" + in.opening(a.Unreachable),
@@ -151,13 +180,4 @@ func (in *Installer) opening(silent []string) string {
 		}
 	}
 	return out.String()
-}
-
-func (in *Installer) server() *session {
-	for _, v := range in.sessions {
-		if v.host.Server {
-			return v
-		}
-	}
-	return nil // unreachable: every inventory has a server
 }

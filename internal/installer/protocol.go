@@ -21,6 +21,8 @@ const (
 	DoLogs          = "logs"
 	DoCordon        = "cordon"
 	DoUncordon      = "uncordon"
+	DoAwaitQuorum   = "await-quorum"
+	DoStoreRoster   = "store-roster"
 )
 
 // Request is one line of JSON that is sent to the binary on a host.
@@ -38,6 +40,7 @@ type Request struct {
 	Steps []string `json:"steps,omitempty"`
 	Join  *Join    `json:"join,omitempty"`
 	// HealthTimeout, if set, makes DoApply an upgrade: the host is rolled back unless it is healthy within that time after its restart.
+	// It also limits DoAwaitQuorum.
 	HealthTimeout time.Duration `json:"health_timeout,omitempty"`
 	// Node is the ID of the node for DoCordon.
 	Node string `json:"node,omitempty"`
@@ -52,10 +55,15 @@ type Request struct {
 	Templates  []string `json:"templates,omitempty"`
 	BundleFile string   `json:"bundle_file,omitempty"`
 	// Role and Uses describe the token that DoToken creates for the hosts in Names. TokenID is the token that DoRevoke revokes.
+	// For DoStoreRoster, Names is the roster.
 	Role    string   `json:"role,omitempty"`
 	Uses    int      `json:"uses,omitempty"`
 	Names   []string `json:"names,omitempty"`
 	TokenID string   `json:"token_id,omitempty"`
+	// Replace makes DoToken first remove the dead server that has the new server's name.
+	Replace bool `json:"replace,omitempty"`
+	// Leaving is set for the check of DoRemove if all of several servers are removed. It has the names of all hosts that are removed.
+	Leaving []string `json:"leaving,omitempty"`
 	// Listen are the ports to open until all hosts have dialed. Dial are the HOST:PORT addresses to test.
 	Listen []string `json:"listen,omitempty"`
 	Dial   []string `json:"dial,omitempty"`
@@ -90,6 +98,10 @@ type Existing struct {
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
 	// ForeignNFS is true if the operator runs an NFS server on the host.
 	ForeignNFS bool `json:"foreign_nfs,omitempty"`
+	// OwnNFS is true if the host has the NFS service of an earlier installation.
+	OwnNFS bool `json:"own_nfs,omitempty"`
+	// Node is true if the host has joined a cluster as a node.
+	Node bool `json:"node,omitempty"`
 }
 
 // Join contains the parameters for joining the cluster.
@@ -118,6 +130,8 @@ type Response struct {
 	Unreachable []string `json:"silent,omitempty"`
 	// Access is set by a server that was started.
 	Access
+	// Leader is set by the check of DoRemove on the leader of several servers.
+	Leader bool `json:"leader,omitempty"`
 	// Left are the files that DoRemove left because the installer did not create them.
 	Left []string `json:"left,omitempty"`
 	// Findings are the results of DoSmoke or, for DoPorts, the ports that another process uses.
@@ -131,6 +145,8 @@ type Access struct {
 	// BrowserURL is the base URL of the console.
 	BrowserURL string `json:"browser_url,omitempty"`
 	KeyFile    string `json:"key_file,omitempty"`
+	// NoKeyFile is true if KeyFile does not exist, as on a server that has joined.
+	NoKeyFile bool `json:"no_key_file,omitempty"`
 }
 
 // Member is a host that has joined the cluster.
@@ -159,7 +175,7 @@ type Facts struct {
 	// Now is the host's current time.
 	Now time.Time `json:"now"`
 
-	// Role is server, node or proxy, or empty for a new host. Name and ID are set for a member.
+	// Role is server, node or proxy, or empty for a new host. Name and ID are set for a member, and for one of several servers.
 	Role    string `json:"role,omitempty"`
 	Name    string `json:"name,omitempty"`
 	ID      string `json:"id,omitempty"`
@@ -169,6 +185,15 @@ type Facts struct {
 
 	Members []Member `json:"members,omitempty"`
 	Servers []string `json:"servers,omitempty"`
+	// Roster has the names of the hosts that the installer joined, as this server has stored them.
+	Roster []string `json:"roster,omitempty"`
+	// Leader, Node and Degraded are set for one of several servers. Node is the ID of its node. Degraded means that a server is not ready.
+	Leader   bool   `json:"leader,omitempty"`
+	Node     string `json:"node,omitempty"`
+	Degraded bool   `json:"degraded,omitempty"`
+	// Removed is true for a server that its cluster has removed. Joining is true if a join as a server is unfinished.
+	Removed bool `json:"removed,omitempty"`
+	Joining bool `json:"joining,omitempty"`
 	// Advertise is the cluster-advertise value in the server's desired settings. It is empty if the server detects its address.
 	Advertise string `json:"advertise,omitempty"`
 	// Instance identifies this boot of the host.

@@ -38,6 +38,8 @@ type session struct {
 	upgrade bool
 	// readOnly is true for a server outside the limit. It is queried but not changed.
 	readOnly bool
+	// retainsNode is true for a server that has a node only because it was a node before.
+	retainsNode bool
 }
 
 // close disconnects from the host. With keep, it leaves the staged binary for the next command.

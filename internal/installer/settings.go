@@ -15,10 +15,11 @@ import (
 // change.
 const Mark = "# Written by `cloister install`, which replaces it: change the inventory, or the file given with --config."
 
-// clusterPort and nodePort are the default ports of cluster-addr and node-addr.
+// The default ports of cluster-addr, node-addr and store-addr.
 const (
 	clusterPort = "3003"
 	nodePort    = "3004"
+	storePort   = "3008"
 )
 
 // settingsOf returns a host's settings file. more are the settings that all hosts share.
@@ -29,8 +30,8 @@ func settingsOf(v *inventory.Inventory, m *inventory.Host, more map[string]any, 
 	}
 	switch known := m.Known(); {
 	case m.Server:
-		if _, given := more["cluster-advertise"]; known.IsValid() || server.address.IsValid() && !given {
-			all["cluster-advertise"] = net.JoinHostPort(cmp.Or(known, server.address).String(), portIn(m, more, "cluster-addr", clusterPort))
+		if _, given := more["cluster-advertise"]; known.IsValid() || server.own.IsValid() && !given {
+			all["cluster-advertise"] = net.JoinHostPort(cmp.Or(known, server.own).String(), portIn(m, more, "cluster-addr", clusterPort))
 		}
 		if !m.Node {
 			all["server-only"] = true
@@ -60,10 +61,10 @@ func settingsOf(v *inventory.Inventory, m *inventory.Host, more map[string]any, 
 	return Mark + "\n" + string(text), nil
 }
 
-// protectPassphrase removes the backup passphrase from the shared settings of a host other than the server.
+// protectPassphrase removes the backup passphrase from the shared settings of a host that is not a server.
 func protectPassphrase(settings map[string]any, m *inventory.Host) error {
 	if _, given := settings["backup-passphrase"]; given { // every host stores all shared settings in a comment
-		return errors.New("backup-passphrase would be copied to every host: store it in a file on the server, and set backup-passphrase-file")
+		return errors.New("backup-passphrase would be copied to every host: store it in a file on each server, and set backup-passphrase-file")
 	}
 	if !m.Server {
 		delete(settings, "backup-passphrase-file")

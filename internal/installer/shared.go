@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -50,39 +51,62 @@ func (in *Installer) computeSettings() (notes []string, err error) {
 	if in.cfg.Complete != nil {
 		in.cfg.Complete(shared)
 	}
-	own := in.serverFacts()
+	server := in.serverFacts()
 	for _, v := range in.sessions {
 		m, all := v.host, shared
 		if v.node != nil {
 			m, all = colocatedSettings(*m, all, in.cfg.DataDir)
 		}
-		if v.settings, err = settingsOf(in.cfg.Inventory, m, all, own); err != nil {
+		if m.Server && m != in.cfg.Inventory.Server() { // each server has its own address
+			all = maps.Clone(all)
+			delete(all, "cluster-advertise")
+		}
+		server.own = in.serverAddress(v)
+		if v.settings, err = settingsOf(in.cfg.Inventory, m, all, server); err != nil {
 			return nil, err
 		}
 		text, err := json.Marshal(shared)
 		if err != nil {
 			return nil, fmt.Errorf("store the settings of --config: %w", err)
 		}
+		if v.retainsNode {
+			v.settings += nodeMark
+		}
 		v.settings += sharedMark + string(text) + "\n"
 	}
 	return notes, nil
 }
 
-// serverFacts are what the server's settings need beyond the inventory.
+// serverFacts are what a server's settings need beyond the inventory.
 type serverFacts struct {
-	// address is where other hosts reach the server. It is invalid if that is unknown, or if there are no other hosts.
-	address netip.Addr
-	// foreignNFS is true if the operator runs an NFS server there.
+	// own is the serverAddress of this server, and address is that of nfsHost.
+	own, address netip.Addr
+	// foreignNFS is true if the operator runs an NFS server on nfsHost.
 	foreignNFS bool
 }
 
+// nfsClass matches the path and the address of the cluster's own NFS server in a settings file.
+var nfsClass = regexp.MustCompile(`nfs-server nfs path=(\S+) server=(\S+)`)
+
 func (in *Installer) serverFacts() serverFacts {
-	v := in.server()
-	f := serverFacts{address: v.host.Known(), foreignNFS: v.existing.ForeignNFS}
-	if v.conn != nil && !f.address.IsValid() && (len(in.cfg.Inventory.Hosts) > 1 || ownNFS(in.cfg.Inventory)) {
-		f.address, _ = netip.ParseAddr(v.address()) // invalid for a name
+	host := in.nfsHost()
+	f := serverFacts{address: in.serverAddress(host), foreignNFS: host.existing.ForeignNFS}
+	for _, v := range in.servers() {
+		if m := nfsClass.FindStringSubmatch(v.existing.Settings); m != nil && !in.healthy(host) { // the class must not change while its host is down
+			f.address, _ = netip.ParseAddr(m[2]) // invalid for a name
+			f.foreignNFS = m[1] == "/"
+		}
 	}
 	return f
+}
+
+// serverAddress returns where other hosts reach a server. It is invalid if that is unknown, or if there are no other hosts.
+func (in *Installer) serverAddress(v *session) netip.Addr {
+	a := v.host.Known()
+	if v.conn != nil && !a.IsValid() && (len(in.cfg.Inventory.Hosts) > 1 || ownNFS(in.cfg.Inventory)) {
+		a, _ = netip.ParseAddr(v.address()) // invalid for a name
+	}
+	return a
 }
 
 // address returns where the other hosts reach this one.
@@ -90,10 +114,10 @@ func (v *session) address() string {
 	return addressOf(v.host, v.conn.Address(), &Facts{Addresses: v.existing.Addresses})
 }
 
-// lastShared returns the stored shared settings: the server's, or another host's if the server has lost its disk.
+// lastShared returns the stored shared settings: a server's, or another host's if no server has them.
 func (in *Installer) lastShared() map[string]any {
 	var unmarked []map[string]any
-	for _, v := range slices.Insert(slices.Clone(in.sessions), 0, in.server()) {
+	for _, v := range slices.Concat(in.servers(), in.sessions) {
 		var settings map[string]any
 		_, line, marked := strings.Cut(v.existing.Settings, "\n"+sharedMark)
 		switch {

@@ -17,6 +17,16 @@ func ownNFS(v *inventory.Inventory) bool {
 	return slices.ContainsFunc(v.Cluster.StorageClasses, isOwnNFS)
 }
 
+// nfsHost returns the server that runs the NFS server of nfs_server_enable: the one that already does, or else the first.
+func (in *Installer) nfsHost() *session {
+	for _, v := range in.sessions {
+		if v.host.Server && v.existing.OwnNFS {
+			return v
+		}
+	}
+	return in.find(in.cfg.Inventory.Server().Name)
+}
+
 // storageClasses returns the server's storage-classes setting.
 func storageClasses(v *inventory.Inventory, server serverFacts) []string {
 	var out []string
@@ -47,7 +57,7 @@ func (in *Installer) storageOf(v *session) HostStorage {
 	if !ownNFS(in.cfg.Inventory) || server.foreignNFS || !server.address.IsValid() {
 		return s
 	}
-	s.NFSAddress, s.ServesNFS = server.address, v.host.Server
+	s.NFSAddress, s.ServesNFS = server.address, v == in.nfsHost()
 	s.AllNFSClients = len(in.cfg.Limit) == 0
 	for _, node := range in.sessions {
 		s.AllNFSClients = s.AllNFSClients && node.conn != nil
@@ -68,7 +78,7 @@ func (in *Installer) storageOf(v *session) HostStorage {
 
 // nfsPorts lists the port of the NFS server that this installation runs.
 func (in *Installer) nfsPorts() []string {
-	server := in.server()
+	server := in.nfsHost()
 	if s := in.storageOf(server); s.ServesNFS && server.facts != nil && len(in.cfg.Inventory.Hosts) > 1 {
 		return []string{opening(server.host.Name, fmt.Sprint(netip.AddrPortFrom(s.NFSAddress, nfsserver.Port)), "the nodes", server.facts.system())}
 	}

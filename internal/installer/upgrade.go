@@ -1,6 +1,7 @@
 package installer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ func upgradesOf(plans []HostPlan, facts map[string]*Facts) []Upgrade {
 	var hosts []upgrade.Host
 	for _, w := range plans {
 		if slices.Contains(w.Steps, StepRestart) && !slices.Contains(w.Steps, StepJoin) && facts[w.Host].Outdated {
-			hosts = append(hosts, upgrade.Host{Name: w.Host, Role: types.Role(w.Role)})
+			hosts = append(hosts, upgrade.Host{Name: w.Host, Role: types.Role(w.Role), Leader: facts[w.Host].Leader})
 		}
 	}
 	var out []Upgrade
@@ -34,10 +35,10 @@ func upgradesOf(plans []HostPlan, facts map[string]*Facts) []Upgrade {
 	return out
 }
 
-// upgradeMembers upgrades the members one at a time, after the server's steps. If the server or a member fails, it fails every host that
-// has not been changed yet, and returns the reason.
-func (in *Installer) upgradeMembers(ctx context.Context, upgrades []Upgrade, work map[string]*HostPlan) (stopped string) {
-	server := in.server()
+// upgradeMembers upgrades the members one at a time, after the servers' steps. If a server or a member fails, it fails every host that
+// has not been changed yet, and returns the reason. failed is the result of applyServers.
+func (in *Installer) upgradeMembers(ctx context.Context, upgrades []Upgrade, work map[string]*HostPlan, failed *session) (stopped string) {
+	server := in.contact
 	if in.healthy(server) && server.facts.Cordoned {
 		if err := in.uncordon(ctx); err != nil {
 			in.fail(server, err)
@@ -46,9 +47,9 @@ func (in *Installer) upgradeMembers(ctx context.Context, upgrades []Upgrade, wor
 	if len(upgrades) == 0 {
 		return ""
 	}
-	last, done := server, map[*session]bool{server: true}
+	last, done := cmp.Or(failed, in.failedServer(), server), make(map[*session]bool)
 	for _, u := range upgrades {
-		if v := in.find(u.Host); in.healthy(last) && v != server {
+		if v := in.find(u.Host); in.healthy(last) && !v.host.Server {
 			last, done[v] = v, true
 			if err := in.upgradeMember(ctx, v, work[u.Host]); err != nil {
 				in.fail(v, err)
@@ -59,21 +60,39 @@ func (in *Installer) upgradeMembers(ctx context.Context, upgrades []Upgrade, wor
 		return ""
 	}
 	for _, v := range in.sessions {
-		if !done[v] && in.healthy(v) && len(work[v.host.Name].Steps) > 0 {
+		if !done[v] && !v.host.Server && in.healthy(v) && len(work[v.host.Name].Steps) > 0 {
 			in.fail(v, fmt.Errorf("not changed, because the upgrade stopped at %s", last.host.Name))
 		}
 	}
 	return fmt.Sprintf("the upgrade stopped at %s %s: %s", roleOf(last.host), last.host.Name, in.failed[last.host.Name])
 }
 
-// upgradeMember upgrades a proxy or a node. A node is cordoned meanwhile.
+// failedServer returns a selected server that has failed or is unreachable, or nil.
+func (in *Installer) failedServer() *session {
+	for _, v := range in.servers() {
+		if !v.readOnly && !in.healthy(v) {
+			return v
+		}
+	}
+	return nil
+}
+
+func (in *Installer) healthTimeout() time.Duration {
+	return cmp.Or(in.cfg.HealthTimeout, upgrade.DefaultTimeout)
+}
+
+// upgradeMember restarts a proxy, a node or one of several servers. Its node is cordoned meanwhile.
 func (in *Installer) upgradeMember(ctx context.Context, v *session, w *HostPlan) (err error) {
 	if !in.healthy(v) {
 		return errors.New(in.failed[v.host.Name])
 	}
+	node := v.facts.Node
 	if w.Role == RoleNode {
+		node = v.facts.ID
+	}
+	if node != "" {
 		defer func() { err = errors.Join(err, in.uncordon(ctx)) }()
-		if _, err := in.server().call(ctx, Request{Do: DoCordon, Settings: in.server().settings, Node: v.facts.ID}, nil); err != nil {
+		if _, err := in.contact.call(ctx, Request{Do: DoCordon, Settings: in.contact.settings, Node: node}, nil); err != nil {
 			return err
 		}
 	}
@@ -87,6 +106,6 @@ const uncordonTimeout = 30 * time.Second
 func (in *Installer) uncordon(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), uncordonTimeout)
 	defer cancel()
-	_, err := in.server().call(ctx, Request{Do: DoUncordon, Settings: in.server().settings}, nil)
+	_, err := in.contact.call(ctx, Request{Do: DoUncordon, Settings: in.contact.settings}, nil)
 	return err
 }

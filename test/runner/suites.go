@@ -143,6 +143,10 @@ func fullSuites() []suite {
 			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
 			tests: []string{"TestLostQuorum", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows", "TestNoRequestFailsInAHandover"},
 		},
+		{
+			name: "install-servers", tier: tierFull, packages: []string{"test/hosts/systemd"}, weight: whole, timeout: 30 * time.Minute,
+			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes"},
+		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
 		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: whole, timeout: 60 * time.Minute},
 		{name: "gvisor-update", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestGVisorUpdate"}, weight: whole, timeout: 60 * time.Minute},

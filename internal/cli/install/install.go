@@ -64,8 +64,9 @@ func (ic commands) installCommand() *cobra.Command {
 		Short: "Install a cluster over SSH",
 		Long: "Install a cluster on the hosts of an inventory, over SSH.\n\n" +
 			"The command checks each host, installs the binary, settings and systemd service, and joins the host\n" +
-			"to the server. It finishes by running a test sandbox on each node. Steps that are already done are\n" +
+			"to the cluster. It finishes by running a test sandbox on each node. Steps that are already done are\n" +
 			"skipped, so you can interrupt it, repeat it, or add hosts.\n\n" +
+			"The hosts in [server], [kube-master] and [etcd] become servers, up to five.\n\n" +
 			"With a new binary, the command upgrades running hosts one at a time. It rolls back a host that does\n" +
 			"not become healthy, and then stops.\n\n" +
 			"Passwords that are not in the inventory come from CLOISTER_SSH_PASSWORD, CLOISTER_SUDO_PASSWORD and\n" +
@@ -76,7 +77,7 @@ func (ic commands) installCommand() *cobra.Command {
 	}
 	f.register(c)
 	c.Flags().StringVar(&f.mode, "mode", "", "all-in-one (this host only) or multi-node (default: prompt on a terminal, if there is no inventory)")
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt, and allow nodes that are listed as servers to become servers")
 	c.Flags().StringVar(&f.bundle, "bundle", "", "bundle `file` from `cloister bundle create`, with templates and packages for offline hosts")
 	sandboxes.SignerFlag(c, &f.signer)
 	c.Flags().BoolVar(&f.offline, "offline", false, "fail before starting if any host would need to download something")
@@ -129,7 +130,7 @@ func (ic commands) installer(f *installFlags, check bool) (*installer.Installer,
 	last := make(map[string]string)
 	in, err := installer.New(installer.Config{
 		Inventory: v, Dialer: d, Binary: self, DataDir: config.Default().DataDir, Bundle: given, Ignore: f.ignore, Limit: f.limit, Check: check, Keep: check || f.dryRun,
-		Settings: settings, Complete: func(all map[string]any) { f.complete(all, given) }, Offline: f.offline, HealthTimeout: f.healthTimeout,
+		Settings: settings, Complete: func(all map[string]any) { f.complete(all, given) }, Offline: f.offline, Promote: f.yes, HealthTimeout: f.healthTimeout,
 		Notify: func(name, text string) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -95,12 +96,17 @@ func (ic commands) outcome(w io.Writer, o *installer.Outcome) {
 
 // welcome prints the usage instructions for a cluster that is ready.
 func welcome(w io.Writer, o *installer.Outcome) {
-	_, _ = fmt.Fprintf(w, "\nThe cluster is ready. Its API is %s. To point the E2B SDKs at it, run this on the server:\n\n  eval \"$(sudo %s env)\"\n\n", o.APIURL, o.Command)
-	_, _ = fmt.Fprintf(w, "In a browser: %s. For a link to choose the first password, run `%s user invite admin` on the server.\n", command.ConsoleURL(cmp.Or(o.BrowserURL, o.APIURL)), o.Command)
+	server := cmp.Or(o.Server, "the server")
+	_, _ = fmt.Fprintf(w, "\nThe cluster is ready. Its API is %s. To point the E2B SDKs at it, run this on %s:\n\n  eval \"$(sudo %s env)\"\n\n", o.APIURL, server, o.Command)
+	_, _ = fmt.Fprintf(w, "In a browser: %s. For a link to choose the first password, run `%s user invite admin` on %s.\n", command.ConsoleURL(cmp.Or(o.BrowserURL, o.APIURL)), o.Command, server)
 	if u, err := url.Parse(cmp.Or(o.BrowserURL, o.APIURL)); err == nil && (socket.IsLoopback(u.Hostname()) || u.Hostname() == "localhost") {
 		_, _ = fmt.Fprintf(w, "The console listens only on the server. To open these links on another computer, run this there:\n\n  ssh -N -L %s:%s %s\n\n", u.Port(), u.Host, o.SSH)
 	}
-	_, _ = fmt.Fprintf(w, "The admin key is in %s on the server. `cloister status --welcome` shows this again.\n", o.KeyFile)
+	key := fmt.Sprintf("The admin key is in %s on %s.", o.KeyFile, server)
+	if o.NoKeyFile {
+		key = fmt.Sprintf("For an admin key, run `sudo %s key create NAME --role admin` on %s.", o.Command, server)
+	}
+	_, _ = fmt.Fprintln(w, key, "`cloister status --welcome` shows this again.")
 	if o.Domain != "" {
 		_, _ = fmt.Fprintf(w, "\nFrom other hosts the API is https://api.%s. Use the admin key and, unless you supplied your own certificate, a copy of %s from the server:\n\n"+
 			"  export E2B_DOMAIN=%[1]s E2B_API_KEY=KEY NODE_EXTRA_CA_CERTS=ca.pem SSL_CERT_FILE=ca.pem\n", o.Domain, filepath.Join(filepath.Dir(o.KeyFile), "tls", "ca.pem"))
@@ -128,6 +134,10 @@ func Welcome(ctx context.Context, a *command.App, cn *clientconn.Conn, st client
 	}
 	ports, overlay, domain := commands{a}.clusterPort()
 	own := len(ports)
+	cfg := daemoncmd.TargetSettings(a)
+	if list, _ := cn.API.ListServers(ctx); len(list.Servers) > 1 { // a server of version 0.2 has no list
+		ports = append(serverPorts(list.Servers, cfg.StoreAddr), ports[1:]...)
+	}
 	for _, n := range nodes {
 		if n.Address != "" {
 			ports = append(ports, installer.OpenPort(n.Name, n.Address, preflight.System{}))
@@ -140,13 +150,24 @@ func Welcome(ctx context.Context, a *command.App, cn *clientconn.Conn, st client
 	}
 	o := &installer.Outcome{Command: installer.CommandOf(preflight.ReadSystem()), Ports: ports, Domain: domain}
 	o.APIURL, o.KeyFile = st.APIURL, filepath.Join(a.Target.DataDir, "admin.key")
-	cfg := daemoncmd.TargetSettings(a)
+	_, err = os.Stat(o.KeyFile)
+	o.NoKeyFile = err != nil
 	if cfg.BrowserURL() != cfg.PublicAPIURL {
 		o.BrowserURL = cfg.BrowserURL()
 	}
 	o.SSH = cmp.Or(a.Getenv("SUDO_USER"), "root") + "@" + cmp.Or(socket.Hostname(cfg.ClusterAdvertise), socket.OwnAddress(socket.DefaultRouteProbe))
 	welcome(a.Out, o)
 	return nil
+}
+
+// serverPorts returns the ports that each of several servers must open, if all have this host's store-addr.
+func serverPorts(servers []client.Server, storeAddr string) (ports []string) {
+	_, port, _ := net.SplitHostPort(storeAddr) // validated when the settings were loaded
+	for _, s := range servers {
+		ports = append(ports, installer.OpenPort(s.Name, s.Address, preflight.System{}),
+			installer.OpenStore(s.Name, net.JoinHostPort(socket.Hostname(s.Address), port), preflight.System{}))
+	}
+	return ports
 }
 
 // overlayPorts returns the ports that each node must open for sandbox networks.

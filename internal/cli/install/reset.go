@@ -21,7 +21,7 @@ func (ic commands) resetCommand() *cobra.Command {
 		Long: "Remove a host from its cluster, delete the sandboxes, data, service, settings and binary that\n" +
 			"`cloister install` set up, and verify that nothing remains.\n\n" +
 			"As with `cloister leave`, a node with sandboxes or a server that other hosts depend on is not reset,\n" +
-			"unless you pass --force. With an inventory, the server is reset last.",
+			"unless you pass --force. With an inventory, the servers are reset last.",
 		Example: "  sudo cloister reset\n  cloister reset -i hosts.ini --yes",
 		Args:    command.Exactly(0, "no arguments"),
 	}

@@ -56,6 +56,12 @@ func (w *worker) apply(ctx context.Context) (installer.Response, error) {
 	var answer installer.Response
 	own := w.client()
 	defer own.Close()
+	if id := w.peer().ID; id != "" {
+		w.progress("synchronizing with the other servers")
+		if _, err := smoke.AwaitServers(ctx, own, id, syncTimeout); err != nil {
+			return answer, err
+		}
+	}
 	st, err := smoke.RetryBusy(ctx, own.GetStatus)
 	if err != nil {
 		return answer, fmt.Errorf("query the daemon: %w", err)
@@ -117,8 +123,10 @@ func (w *worker) join(ctx context.Context) error {
 	if j == nil {
 		return errors.New("the request has no join parameters")
 	}
-	_, err := join.Join(ctx, w.cfg, join.Options{
-		Server: j.Server, Token: j.Token, Role: j.Role, Name: j.Name, Address: j.Address, Version: w.version, Notify: w.progress,
-	})
+	o := join.Options{Server: j.Server, Token: j.Token, Role: j.Role, Name: j.Name, Address: j.Address, Version: w.version, Notify: w.progress}
+	if j.Role == installer.RoleServer {
+		return w.joinAsServer(ctx, o)
+	}
+	_, err := join.Join(ctx, w.cfg, o)
 	return err
 }

@@ -3,12 +3,33 @@ package host
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
+	"github.com/cloister-dev/cloister/internal/installer"
 )
+
+// checkOtherServers reports whether another server continues the cluster after this removal. If all of several servers are removed, it
+// rejects that while other members remain.
+func (w *worker) checkOtherServers(ctx context.Context) (remains bool, err error) {
+	var f installer.Facts
+	if w.addPeerFacts(&f); f.ID == "" || f.Removed {
+		return f.Removed, nil
+	}
+	if w.addServerFacts(ctx, &f); len(f.Members) == 0 {
+		return false, errdefs.Unavailablef("the servers have no leader: start the other servers, or use --force")
+	}
+	w.leader = f.Leader
+	rest := slices.DeleteFunc(f.Members, func(m installer.Member) bool { return m.ID == f.ID || slices.Contains(w.request.Leaving, m.Name) })
+	remains = slices.ContainsFunc(rest, func(m installer.Member) bool { return m.Role == installer.RoleServer })
+	if !remains && len(rest) > 0 && len(w.request.Leaving) > 0 {
+		return false, errdefs.Conflictf("%s %s would have no server: remove it first, or use --force", rest[0].Role, rest[0].Name)
+	}
+	return remains, nil
+}
 
 // checkIdle rejects a removal that would destroy sandboxes or VMs. It skips a stopped daemon, which cannot be queried, and one that is
 // still waiting for a cluster. On a node it ignores paused sandboxes, because only the server knows whether they have replicas.
@@ -16,6 +37,9 @@ func (w *worker) checkIdle(ctx context.Context) error {
 	standing, err := join.ReadState(w.cfg.DataDir)
 	if err != nil || w.request.Force || !standing.Running || standing.Role == "" || standing.Role == types.RoleProxy {
 		return err
+	}
+	if remains, err := w.checkOtherServers(ctx); err != nil || remains {
+		return err // the leader rejects the removal of a server whose own node has data
 	}
 	states := []string{"running"}
 	if standing.Role == types.RoleServer {

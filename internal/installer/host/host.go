@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -34,6 +35,8 @@ type worker struct {
 	out     *json.Encoder
 	// left are the files that a removal left because the installer did not create them.
 	left []string
+	// leader is true if the check before a removal found that this server leads.
+	leader bool
 }
 
 // maxRequest is the maximum size of a request, in bytes.
@@ -101,6 +104,10 @@ func (w *worker) dispatch(ctx context.Context) (installer.Response, error) {
 		return installer.Response{}, w.revoke(ctx)
 	case installer.DoCordon, installer.DoUncordon:
 		return installer.Response{}, w.cordon(ctx)
+	case installer.DoAwaitQuorum:
+		return installer.Response{}, w.awaitQuorum(ctx)
+	case installer.DoStoreRoster:
+		return installer.Response{}, writeNames(w.roster(), w.request.Names)
 	case installer.DoSmoke:
 		return w.smoke(ctx)
 	case installer.DoLogs:
@@ -109,7 +116,7 @@ func (w *worker) dispatch(ctx context.Context) (installer.Response, error) {
 		return installer.Response{}, w.removeMembers(ctx)
 	case installer.DoRemove:
 		err := w.remove(ctx)
-		return installer.Response{Left: w.left}, err
+		return installer.Response{Left: w.left, Leader: w.leader}, err
 	}
 	return installer.Response{}, fmt.Errorf("unknown request %.40q: the installer and this binary have different versions", w.request.Do)
 }
@@ -171,6 +178,11 @@ func (w *worker) revoke(ctx context.Context) error {
 func (w *worker) token(ctx context.Context) (installer.Response, error) {
 	own := w.client()
 	defer own.Close()
+	if w.request.Replace {
+		if err := w.removeDeadServer(ctx, own, w.request.Names[0]); err != nil {
+			return installer.Response{}, err
+		}
+	}
 	const seconds = 3600
 	t, err := own.CreateJoinToken(ctx, client.CreateJoinTokenRequest{Role: w.request.Role, Uses: &w.request.Uses, TTLSeconds: seconds})
 	if err != nil {
@@ -182,5 +194,6 @@ func (w *worker) token(ctx context.Context) (installer.Response, error) {
 	if len(t.Servers) == 0 {
 		return installer.Response{}, errors.New("the server has no advertised address: set cluster-advertise")
 	}
-	return installer.Response{Token: t.Text, TokenID: t.ID, Server: t.Servers[0]}, nil
+	at := max(0, slices.Index(t.Servers, w.cfg.ClusterAdvertise)) // another server may be down
+	return installer.Response{Token: t.Text, TokenID: t.ID, Server: t.Servers[at]}, nil
 }

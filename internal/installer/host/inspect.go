@@ -55,6 +55,8 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 	if standing.Running {
 		f.Outdated, f.Version, f.NewVersion = runsOtherBuild(standing.Holder.PID, "/proc/self/exe"), standing.Holder.Version, w.version
 	}
+	f.Roster, _ = w.readRoster() // without it, no member is removed
+	w.addPeerFacts(f)
 	if standing.Role == types.RoleServer && standing.Running {
 		w.addServerFacts(ctx, f)
 	}
@@ -112,6 +114,10 @@ func addresses() ([]netip.Prefix, error) {
 func (w *worker) addServerFacts(ctx context.Context, f *installer.Facts) {
 	own := w.client()
 	defer own.Close()
+	servers, err := addServers(ctx, own, f)
+	if err != nil {
+		return
+	}
 	st, err := own.GetStatus(ctx)
 	if err != nil {
 		return
@@ -123,15 +129,16 @@ func (w *worker) addServerFacts(ctx context.Context, f *installer.Facts) {
 	if err != nil {
 		return // it accepts no members yet
 	}
-	installed, _ := w.readRoster() // without it, no member is removed
-	for _, m := range all {
-		f.Members = append(f.Members, installer.Member{ID: m.ID, Name: m.Name, Role: m.Role, Installed: slices.Contains(installed, m.Name)})
+	for _, m := range slices.Concat(all, servers) {
+		f.Members = append(f.Members, installer.Member{ID: m.ID, Name: m.Name, Role: m.Role, Installed: slices.Contains(f.Roster, m.Name)})
 	}
 }
 
 // access returns how clients reach the server of this host.
 func (w *worker) access(ctx context.Context, own *client.Client, st *client.Status) installer.Access {
-	a := installer.Access{APIURL: st.APIURL, BrowserURL: st.APIURL, KeyFile: w.keyFile()}
+	a := installer.Access{APIURL: st.APIURL, BrowserURL: st.APIURL, KeyFile: w.keyFile(), ClusterID: w.peer().ClusterID}
+	_, err := os.Stat(a.KeyFile)
+	a.NoKeyFile = err != nil
 	if viaProxy := w.cfg.BrowserURL(); viaProxy != w.cfg.PublicAPIURL {
 		a.BrowserURL = viaProxy
 	}
@@ -216,7 +223,7 @@ const dialTimeout = 5 * time.Second
 // takenPorts reports the ports of the host's role that another process uses.
 func (w *worker) takenPorts(ctx context.Context) []preflight.Finding {
 	var wanted []preflight.Listener
-	for _, l := range []preflight.Listener{{Setting: "cluster-addr", Addr: w.cfg.ClusterAddr}, {Setting: "node-addr", Addr: w.cfg.NodeAddr}} {
+	for _, l := range []preflight.Listener{{Setting: "cluster-addr", Addr: w.cfg.ClusterAddr}, {Setting: "node-addr", Addr: w.cfg.NodeAddr}, {Setting: "store-addr", Addr: w.cfg.StoreAddr}} {
 		if _, port, err := net.SplitHostPort(l.Addr); err == nil && slices.Contains(w.request.Listen, port) {
 			wanted = append(wanted, l)
 		}

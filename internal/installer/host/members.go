@@ -15,25 +15,31 @@ func (w *worker) removeMembers(ctx context.Context) error {
 	own := w.client()
 	defer own.Close()
 	for _, m := range w.request.Members {
-		if m.Role == installer.RoleProxy {
-			if err := own.RemoveProxy(ctx, m.ID); err != nil {
-				return fmt.Errorf("remove proxy %s: %w", m.Name, err)
-			}
-			if err := w.removeFromRoster(m.Name); err != nil {
-				return err
-			}
-			continue
-		}
-		w.progress("draining " + m.Name)
-		if err := drain(ctx, own, m.ID); err != nil {
-			return fmt.Errorf("drain %s: %w; run `cloister node drain %[1]s --force` to kill what cannot be moved", m.Name, err)
-		}
-		if err := own.RemoveNode(ctx, m.ID, false); err != nil {
-			return fmt.Errorf("remove node %s: %w", m.Name, err)
+		if err := w.removeMember(ctx, own, m); err != nil {
+			return err
 		}
 		if err := w.removeFromRoster(m.Name); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (w *worker) removeMember(ctx context.Context, own *client.Client, m installer.Member) (err error) {
+	switch m.Role {
+	case installer.RoleServer:
+		return w.removeServer(ctx, own, m.Name)
+	case installer.RoleProxy:
+		err = own.RemoveProxy(ctx, m.ID)
+	default:
+		w.progress("draining " + m.Name)
+		if err := drain(ctx, own, m.ID); err != nil {
+			return fmt.Errorf("drain %s: %w; run `cloister node drain %[1]s --force` to kill what cannot be moved", m.Name, err)
+		}
+		err = own.RemoveNode(ctx, m.ID, false)
+	}
+	if err != nil {
+		return fmt.Errorf("remove %s %s: %w", m.Role, m.Name, err)
 	}
 	return nil
 }

@@ -30,7 +30,9 @@ func (w *worker) readExisting(ctx context.Context) (*installer.Existing, error) 
 	if at := slices.IndexFunc(all, func(p netip.Prefix) bool { return p.Addr().String() == toPeer }); at > 0 {
 		all[0], all[at] = all[at], all[0]
 	}
-	return &installer.Existing{Settings: string(text), Addresses: all, ForeignNFS: w.foreignNFS(ctx)}, nil
+	is, _ := join.ReadState(config.Host{}.Main().DataDir) // an unreadable directory has no role
+	_, noNFS := os.Stat(nfsUnitFile)
+	return &installer.Existing{Settings: string(text), Addresses: all, ForeignNFS: w.foreignNFS(ctx), OwnNFS: noNFS == nil, Node: is.Role == installer.RoleNode}, nil
 }
 
 // instance identifies this boot of this host.

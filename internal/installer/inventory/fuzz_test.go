@@ -47,7 +47,7 @@ func FuzzParse(f *testing.F) {
 		}
 		servers, names := 0, make(map[string]bool)
 		for _, m := range v.Hosts {
-			if m.Server {
+			if m.Server && m.First {
 				servers++
 			}
 			if names[m.Name] || strings.ToLower(m.Name) != m.Name || !m.Server && !m.Node && !m.Proxy || m.Port < 1 {

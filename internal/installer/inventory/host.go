@@ -7,18 +7,22 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // Host is a host of the inventory, with its roles and its SSH parameters.
 type Host struct {
 	Name string   `json:"name"`
 	At   Position `json:"at"`
-	// Server, Node and Proxy are its roles. Spare is true if it is listed as a server but becomes a node, because a cluster has only one
-	// server.
+	// Server, Node and Proxy are its roles. Spare is true if it is listed as a server but becomes a node, because the cluster has the
+	// maximum number of servers.
 	Server bool `json:"server,omitempty"`
 	Node   bool `json:"node,omitempty"`
 	Proxy  bool `json:"proxy,omitempty"`
 	Spare  bool `json:"spare,omitempty"`
+	// First is true for the server that founds a new cluster.
+	First bool `json:"-"`
 
 	// Local is true for the host that runs the installer.
 	Local bool `json:"local,omitempty"`
@@ -214,7 +218,7 @@ func (d *draft) resolveHosts(others map[string]Position) []Host {
 		}
 	}
 	useBastion(out, bastion)
-	d.oneServer(out, tree)
+	d.limitServers(out, tree)
 	d.checkDuplicates(out)
 	d.warnSimilarNames(out)
 	if len(secrets) > 0 {
@@ -280,14 +284,19 @@ func (d *draft) applyVar(m *Host, key string, f field) (known bool) {
 	return true
 }
 
-// oneServer keeps the first server, and turns the others into nodes.
-func (d *draft) oneServer(all []Host, t *tree) {
+// limitServers marks the first server, and turns the servers beyond the maximum into nodes.
+func (d *draft) limitServers(all []Host, t *tree) {
 	first := slices.IndexFunc(all, func(m Host) bool { return m.Server && m.Name == t.first })
 	if first < 0 && len(d.errs) == 0 {
 		d.errs = append(d.errs, Position{d.file, 1, 1}.errorf("no host is in [server], [kube-master] or [etcd]: the cluster needs a server%s", d.suggestGroup()))
 	}
+	servers := 1
 	for i := range all {
-		if m := &all[i]; m.Server && i != first {
+		m := &all[i]
+		if m.First = i == first; !m.Server || m.First {
+			continue
+		}
+		if servers++; servers > types.MaxServers {
 			m.Server, m.Spare, m.Node = false, true, true
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // Inventory describes the desired cluster.
 type Inventory struct {
 	File string `json:"file"`
-	// Hosts are the hosts, in file order. Exactly one is the server.
+	// Hosts are the hosts, in file order. At least one is a server.
 	Hosts   []Host  `json:"machines"`
 	Cluster Cluster `json:"cluster"`
 	// Unassigned are the hosts whose groups assign no role, possibly because of a typo.
@@ -29,14 +29,14 @@ type Inventory struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Server returns the cluster's server.
-func (v *Inventory) Server() *Host {
+// Server returns the first server.
+func (v *Inventory) Server() (first *Host) {
 	for i := range v.Hosts {
-		if v.Hosts[i].Server {
-			return &v.Hosts[i]
+		if m := &v.Hosts[i]; m.Server && (first == nil || m.First) {
+			first = m
 		}
 	}
-	return nil
+	return first
 }
 
 // Read reads an inventory and the variable files next to it: vars.yml or vars.yaml, group_vars and host_vars. It returns all errors, each

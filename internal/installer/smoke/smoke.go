@@ -44,7 +44,8 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 	if st.Member != nil {
 		return append([]preflight.Finding{evalMember(st.Member), passed("service", "version "+st.Version+" running since "+st.StartedAt.UTC().Format(time.DateTime))}, tryPorts(ctx, cn)...), nil
 	}
-	nodes, err := awaitNodes(ctx, cn)
+	servers, out := tryServers(ctx, cn.API)
+	nodes, err := awaitNodes(ctx, cn, servers)
 	if err != nil {
 		return nil, cn.Check(err)
 	}
@@ -52,7 +53,8 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 	if err != nil {
 		return nil, cn.Check(err)
 	}
-	out := evalProxies(proxies)
+	proxies = slices.DeleteFunc(proxies, func(p client.Proxy) bool { return onServer(servers, p.ID) })
+	out = append(out, evalProxies(proxies)...)
 	if len(nodes) == 0 {
 		return append(out, failed("nodes", "no node has joined, so no sandbox can run", "cloister token create")), nil
 	}
@@ -73,7 +75,7 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 	members, unknown := RetryBusy(ctx, cn.API.ListMembers)
 	for i := range nodes {
 		n := &nodes[i]
-		joined := slices.ContainsFunc(members, func(m client.ClusterMember) bool { return m.ID == n.ID })
+		joined := onServer(servers, n.ID) || slices.ContainsFunc(members, func(m client.ClusterMember) bool { return m.ID == n.ID })
 		if unknown == nil && !joined && (n.State == "down" || n.State == "suspect") {
 			found[i] = preflight.Finding{Check: "node " + n.Name, Level: preflight.LevelWarn, Detail: "this is the server's node from before a restore", Remedy: "cloister node rm --force " + n.ID}
 			continue
@@ -85,10 +87,15 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 }
 
 // awaitNodes returns the nodes once all that have joined report to the server, or after firstReportTimeout.
-func awaitNodes(ctx context.Context, cn *clientconn.Conn) ([]client.Node, error) {
+func awaitNodes(ctx context.Context, cn *clientconn.Conn, servers []client.Server) ([]client.Node, error) {
 	within, cancel := context.WithTimeout(ctx, firstReportTimeout)
 	defer cancel()
 	members, _ := RetryBusy(ctx, cn.API.ListMembers) // a caller without this permission waits for none
+	for _, s := range servers {
+		if s.NodeID != "" && s.State != "unreachable" {
+			members = append(members, client.ClusterMember{ID: s.NodeID, Role: "node"})
+		}
+	}
 	for {
 		nodes, err := RetryBusy(ctx, cn.API.ListNodes)
 		missing := func(m client.ClusterMember) bool {

@@ -63,7 +63,7 @@ func (l *lateNodes) MarshalJSON() ([]byte, error) {
 
 func TestWaitsForStartingNode(t *testing.T) {
 	cn := answer(t, map[string]any{"/v1/nodes": &lateNodes{}, "/v1/members": []client.ClusterMember{{Role: "node", ID: "aaaaaa"}, {Role: "proxy", ID: "bbbbbb"}}})
-	if nodes, err := awaitNodes(t.Context(), cn); err != nil || len(nodes) != 1 {
+	if nodes, err := awaitNodes(t.Context(), cn, nil); err != nil || len(nodes) != 1 {
 		t.Errorf("got %v, %v; want the node that has joined", nodes, err)
 	}
 }
@@ -123,7 +123,7 @@ func (l *suspectNodes) MarshalJSON() ([]byte, error) {
 
 func TestNodeAfterServerRestart(t *testing.T) {
 	cn := answer(t, map[string]any{"/v1/nodes": &suspectNodes{}, "/v1/members": []client.ClusterMember{{Role: "node", ID: "aaaaaa"}}})
-	if nodes, err := awaitNodes(t.Context(), cn); err != nil || len(nodes) != 1 || nodes[0].State != "ready" {
+	if nodes, err := awaitNodes(t.Context(), cn, nil); err != nil || len(nodes) != 1 || nodes[0].State != "ready" {
 		t.Errorf("got %v, %v; want the node once it is ready", nodes, err)
 	}
 }
