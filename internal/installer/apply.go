@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/installer/smoke"
 )
 
 // Outcome is the result of an installation.
@@ -153,6 +155,11 @@ func (in *Installer) apply(ctx context.Context, v *session, r Request) (a Respon
 // SmokeTest runs the smoke test on the server, which creates a sandbox on each node.
 func (in *Installer) SmokeTest(ctx context.Context) ([]preflight.Finding, error) {
 	a, err := in.contact.call(ctx, in.request(in.contact, Request{Do: DoSmoke}), nil)
+	for i, f := range a.Findings {
+		if f.Detail == smoke.NotReconnected && in.find(strings.TrimPrefix(f.Check, "node ")) != nil { // a node of the inventory must work
+			a.Findings[i].Level = preflight.LevelFail
+		}
+	}
 	return a.Findings, err
 }
 

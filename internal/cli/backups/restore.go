@@ -16,6 +16,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/installer/host"
 )
 
 // restoreFlags are the flags of `restore`.
@@ -88,6 +90,9 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, dir string, f
 		return err
 	}
 	last, err := storeAddress(dir, f.advertise)
+	if err == nil && a.Manifest.Service {
+		bc.installService(ctx, dir, r.DataDir)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -103,6 +108,22 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, dir string, f
 	}
 	_, _ = fmt.Fprintln(bc.Err, "When the nodes have reconnected, run `cloister restore finish`.")
 	return nil
+}
+
+// installService enables the main unit, which the next start then uses. A failure does not prevent the start.
+func (bc commands) installService(ctx context.Context, dir, backupDir string) {
+	if !systemd.Available() {
+		return
+	}
+	err := fmt.Errorf("its settings are not for %s", dir)
+	if dir == backupDir && dir == (config.Host{}).Main().DataDir {
+		err = host.InstallService(ctx, &config.Config{DataDir: dir})
+	}
+	if err != nil {
+		_, _ = fmt.Fprintf(bc.Err, "warning: the server will not start at boot: install %s: %v\n", config.MainUnit, err)
+		return
+	}
+	_, _ = fmt.Fprintf(bc.Err, "enabled %s, as on the server of the backup\n", config.MainUnit)
 }
 
 // storeAddress adds cluster-advertise to the settings of the last start, unless the address is empty. It returns that start.

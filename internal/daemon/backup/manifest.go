@@ -42,4 +42,6 @@ type Manifest struct {
 	Host      string `json:"host,omitempty"`
 	ClusterID string `json:"cluster_id,omitempty"`
 	DataDir   string `json:"data_dir,omitempty"`
+	// Service is true if the server ran as cloister.service.
+	Service bool `json:"service,omitempty"`
 }

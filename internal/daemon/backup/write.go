@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/history"
 	"github.com/cloister-dev/cloister/internal/server/store"
@@ -99,6 +100,7 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 	}
 	host, _ := os.Hostname() // only for display
 	m := Manifest{Format: format, CreatedAt: time.Now().UTC(), Version: s.Version, Host: host, ClusterID: id, DataDir: s.DataDir}
+	m.Service = systemd.Of(ctx, os.Getpid()) == config.MainUnit
 	if err := snap.addJSON(manifestEntry, m); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/installer"
+	"github.com/cloister-dev/cloister/internal/installer/smoke"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
@@ -45,6 +46,9 @@ func (w *worker) removeMember(ctx context.Context, own *client.Client, m install
 }
 
 func drain(ctx context.Context, own *client.Client, id string) error {
+	if smoke.StaleNodes(ctx, own)[id] {
+		return nil // a drain would wait for its first report
+	}
 	n, err := own.DrainNode(ctx, id, client.DrainNodeRequest{Reason: "removed from the inventory"})
 	for err == nil && n.Drain != nil && n.Drain.DoneAt.IsZero() {
 		if !retry.Wait(ctx, 200*time.Millisecond) {

@@ -70,20 +70,30 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 		return out, cn.Check(err)
 	}
 	notify(fmt.Sprintf("testing a sandbox on each of %d nodes", len(nodes)))
+	return append(out, tryNodes(ctx, cn, nodes, servers, proxies)...), ctx.Err()
+}
+
+// tryNodes tests the nodes concurrently, except those that a restore has left behind.
+func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, servers []client.Server, proxies []client.Proxy) []preflight.Finding {
+	stale := StaleNodes(ctx, cn.API)
 	found := make([]preflight.Finding, len(nodes))
 	var trying sync.WaitGroup
 	members, unknown := RetryBusy(ctx, cn.API.ListMembers)
 	for i := range nodes {
 		n := &nodes[i]
 		joined := onServer(servers, n.ID) || slices.ContainsFunc(members, func(m client.ClusterMember) bool { return m.ID == n.ID })
-		if unknown == nil && !joined && (n.State == "down" || n.State == "suspect") {
-			found[i] = preflight.Finding{Check: "node " + n.Name, Level: preflight.LevelWarn, Detail: "this is the server's node from before a restore", Remedy: "cloister node rm --force " + n.ID}
-			continue
+		found[i] = preflight.Finding{Check: "node " + n.Name, Level: preflight.LevelWarn, Remedy: "cloister node rm --force " + n.ID}
+		switch {
+		case unknown == nil && !joined && (n.State == "down" || n.State == "suspect"):
+			found[i].Detail = "this is the server's node from before a restore"
+		case stale[n.ID]:
+			found[i].Detail, found[i].Remedy = NotReconnected, "start it or, if it is lost, run `"+found[i].Remedy+"`"
+		default:
+			trying.Go(func() { found[i] = tryNode(ctx, cn, n, proxies) })
 		}
-		trying.Go(func() { found[i] = tryNode(ctx, cn, &nodes[i], proxies) })
 	}
 	trying.Wait()
-	return append(out, found...), ctx.Err()
+	return found
 }
 
 // awaitNodes returns the nodes once all that have joined report to the server, or after firstReportTimeout.
