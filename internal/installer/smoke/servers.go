@@ -63,7 +63,16 @@ func tryServers(ctx context.Context, api *client.Client) ([]client.Server, []pre
 	return all.Servers, []preflight.Finding{found}
 }
 
+// withoutServers drops the proxies that are part of one of several servers. That of a removed server is silent until its lease expires.
+func withoutServers(ctx context.Context, api *client.Client, proxies []client.Proxy, servers []client.Server) []client.Proxy {
+	members, err := RetryBusy(ctx, api.ListMembers)
+	return slices.DeleteFunc(proxies, func(p client.Proxy) bool {
+		joined := slices.ContainsFunc(members, func(m client.ClusterMember) bool { return m.ID == p.ID })
+		return onServer(servers, p.ID) || err == nil && !joined && p.State == "silent"
+	})
+}
+
 // onServer reports whether a node or a proxy is part of a server's daemon.
 func onServer(servers []client.Server, id string) bool {
-	return slices.ContainsFunc(servers, func(s client.Server) bool { return s.ID == id || s.NodeID == id })
+	return id != "" && slices.ContainsFunc(servers, func(s client.Server) bool { return s.ID == id || s.NodeID == id })
 }

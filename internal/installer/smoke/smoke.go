@@ -53,7 +53,7 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 	if err != nil {
 		return nil, cn.Check(err)
 	}
-	proxies = slices.DeleteFunc(proxies, func(p client.Proxy) bool { return onServer(servers, p.ID) })
+	proxies = withoutServers(ctx, cn.API, proxies, servers)
 	out = append(out, evalProxies(proxies)...)
 	if len(nodes) == 0 {
 		return append(out, failed("nodes", "no node has joined, so no sandbox can run", "cloister token create")), nil

@@ -2,8 +2,8 @@ package systemd_test
 
 import (
 	"fmt"
+	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -36,7 +36,7 @@ func TestInstallSeveralServers(t *testing.T) {
 	lab := harness.NewLab(t)
 	s1, s2, s3, n1 := newHost(t, lab, "s1"), newHost(t, lab, "s2"), newHost(t, lab, "s3"), newHost(t, lab, "n1")
 	servers := group("kube-master", s1, s2) + group("etcd", s3)
-	n1.Write("/root/hosts.ini", servers+group("kube-node", s2))
+	n1.Write("/root/hosts.ini", servers+group("kube-node", s1, s2))
 	n1.Write("/root/all.yaml", light(lab, asYAML))
 	storePort := fmt.Sprintf("s3 (%s): TCP 3008 from the other servers", s3.Addr)
 	n1.ok(install+" --config all.yaml", threeServers, "The cluster is ready", "admin.key on s1", storePort)
@@ -49,7 +49,7 @@ func TestInstallSeveralServers(t *testing.T) {
 	s1.lead()
 	s1.PowerOff()
 	s3.await("cloister sandbox exec "+id+" -- uname", "Linux")
-	n1.Write("/root/hosts.ini", servers+group("kube-node", s2, n1))
+	n1.Write("/root/hosts.ini", servers+group("kube-node", s1, s2, n1))
 	n1.fails(install, "s1 server failed", "s2 server unchanged", "n1 node done", "server s1 is unreachable", "ok node n1")
 	binary, version := harness.Variant(t, lab.Share(), "c")
 	upgrade := binary + " install -i hosts.ini --yes"
@@ -61,21 +61,20 @@ func TestInstallSeveralServers(t *testing.T) {
 	s1.await("cloister server ls -o json", `"fault_tolerance": 1`)
 
 	t.Log("the first server loses its data")
-	s1.ok("systemctl stop cloister; rm -r /var/lib/cloister /usr/local/bin/cloister")
-	n1.ok(install+" --limit s1", "s1 has lost its data", "s1 server done program, join, start", threeServers)
+	s1.ok("systemctl disable cloister")
+	s1.Reboot()
+	for _, h := range []host{s2, s3, n1} {
+		h.ok("ip neigh flush all") // s1 has a new MAC address
+	}
+	s1.ok("rm -r /var/lib/cloister /usr/local/bin/cloister")
+	n1.ok(install+" --limit s1", "s1 has lost its data", "s1 server done program, join, service, start", threeServers)
 	s1.unit("active enabled")
 	s1.ok("cloister sandbox exec "+id+" -- uname", "Linux")
 
 	t.Log("upgrade")
 	s2.lead()
 	out := n1.ok(upgrade, threeServers, "The cluster is ready", version)
-	var got []string
-	for _, m := range regexp.MustCompile(`(?m)^(\w+) +(restarting|healthy)`).FindAllStringSubmatch(out, -1) {
-		got = append(got, m[1])
-	}
-	if want := strings.Fields("s1 s1 s3 s3 s2 s2 n1 n1"); !slices.Equal(got, want) {
-		t.Errorf("restarts and health checks: %q, want %q\n%s", got, want, out)
-	}
+	checkOrder(t, out, "restarting|healthy", "s1,s1,s3,s3,s2,s2,n1,n1")
 	s1.ok("cloister sandbox exec "+id+" -- uname", "Linux")
 
 	t.Log("uninstall")
@@ -130,4 +129,48 @@ func TestInstallPromotesNodes(t *testing.T) {
 	s1.ok("cloister reset --yes", "nothing of Cloister is left")
 	s2.ok("cloister reset -i hosts.ini --yes --limit s3", "nothing of Cloister is left")
 	s2.await("cloister sandbox exec "+id+" -- uname", "Linux")
+}
+
+// TestInstallGrowsReleasedCluster upgrades a cluster in which version 0.2 has made two of three masters nodes. It then changes a setting,
+// and replaces a dead server.
+func TestInstallGrowsReleasedCluster(t *testing.T) {
+	lab := harness.NewLab(t)
+	old := lab.Share() + "/old"
+	if out, err := exec.Command("cp", harness.Release(t, harness.Release02), old).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	s1, s2, s3, n1 := newHost(t, lab, "s1"), newHost(t, lab, "s2"), newHost(t, lab, "s3"), newHost(t, lab, "n1")
+	n1.Write("/root/hosts.ini", group("kube-master", s1, s2, s3)+group("kube-node", n1))
+	n1.Write("/root/all.yaml", light(lab, asYAML))
+	n1.ok(old+" install -i hosts.ini --yes --config all.yaml", "s2 node done")
+	ids := []string{s1.ok(createOn + "s2"), s1.ok(createOn + "n1")}
+	n1.ok(lab.Share()+"/"+install, threeServers, "The cluster is ready")
+
+	s1.lead()
+	n1.Write("/root/all.yaml", light(lab, asYAML)+"max-sandboxes: 77\n")
+	out := n1.ok(install+" --config all.yaml", threeServers)
+	checkOrder(t, out, "restarting|synchronizing", "s2,s2,s3,s3,s1,s1,n1")
+
+	s1.ok("cloister node cordon s2; cloister node cordon n1; cloister volume create data; cloister node uncordon s2; cloister node uncordon n1")
+	s3.PowerOff()
+	s2.await("cloister server ls", `s3\s.*unreachable`)
+	n1.Write("/root/hosts.ini", group("kube-master", s1, s2, n1))
+	n1.fails(install, "node s3 has 1 volumes", "cloister server rm s3")
+	s1.ok("cloister server rm s3 --force")
+	n1.ok(install, "n1 server done", threeServers, "The cluster is ready")
+	for _, id := range ids {
+		n1.ok("cloister sandbox exec "+id+" -- uname", "Linux")
+	}
+}
+
+// checkOrder checks which hosts, in order, have printed the progress messages that match a pattern.
+func checkOrder(t *testing.T, out, pattern, want string) {
+	t.Helper()
+	var got []string
+	for _, m := range regexp.MustCompile(`(?m)^(\w+) +(`+pattern+`)`).FindAllStringSubmatch(out, -1) {
+		got = append(got, m[1])
+	}
+	if strings.Join(got, ",") != want {
+		t.Errorf("%s: got %q, want %s in:\n%s", pattern, got, want, out)
+	}
 }
