@@ -170,6 +170,19 @@ func (c *Client) CreateSandbox(ctx context.Context, in CreateSandboxRequest) (Sa
 	return out, err
 }
 
+// UpdateSandboxRequest is the body of PATCH /v1/sandboxes/{id}.
+type UpdateSandboxRequest struct {
+	// Metadata has the keys to set. An empty value removes its key.
+	Metadata map[string]string `json:"metadata"`
+}
+
+// UpdateSandbox changes a running sandbox's metadata.
+func (c *Client) UpdateSandbox(ctx context.Context, id string, in UpdateSandboxRequest) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPatch, "/v1/sandboxes/"+url.PathEscape(id), in, &out)
+	return out, err
+}
+
 // GetSandbox returns a sandbox with its access token.
 func (c *Client) GetSandbox(ctx context.Context, id string) (Sandbox, error) {
 	return get[Sandbox](ctx, c, "/v1/sandboxes/"+url.PathEscape(id))

@@ -173,6 +173,7 @@ const (
 func (d *daemon) limits() cluster.Limits {
 	return cluster.Limits{
 		MaxTimeout:        d.cfg.MaxTimeout,
+		EventRetention:    d.cfg.EventRetention,
 		DefaultResources:  d.defaultResources(),
 		SuspectAfter:      d.cfg.SuspectAfter(),
 		DownAfter:         d.cfg.NodeDownAfter,

@@ -73,7 +73,7 @@ func NewTokens(issuerURL string, der []byte) (*Tokens, error) {
 // Sign returns a token that is valid for types.EgressCredentialsTTL.
 func (t *Tokens) Sign(id Identity, audience string, now time.Time) (string, error) {
 	const leeway = time.Minute // for verifiers whose clock is behind
-	execution := shortHash(fmt.Appendf(nil, "%s/%d", id.Sandbox, id.Resumes))
+	execution := ExecutionID(id.Sandbox, id.Resumes)
 	return jwt.Signed(t.signer).Claims(map[string]any{
 		"iss": t.URL, "sub": fmt.Sprintf("spiffe://%s/%s/%s/%s", t.trustDomain, id.Project, id.Sandbox, execution), "aud": []string{audience},
 		"iat": now.Unix(), "nbf": now.Add(-leeway).Unix(), "exp": now.Add(types.EgressCredentialsTTL).Unix(),

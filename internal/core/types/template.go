@@ -71,6 +71,8 @@ type Template struct {
 	PublicByID bool `json:"public_by_id,omitempty"`
 	// Tags maps each tag to a build.
 	Tags Tags `json:"tags"`
+	// TagHistory has the most recent assignments that later ones replaced, newest first.
+	TagHistory []TagAssignment `json:"tag_history,omitempty"`
 	// Builds are the tagged builds, those in progress and the most recent others, newest first.
 	Builds []Build `json:"builds"`
 	// SourceSandbox is the sandbox that a snapshot was last saved from.
@@ -117,6 +119,30 @@ func (t *Tags) UnmarshalJSON(text []byte) error {
 type Tag struct {
 	BuildID string    `json:"build_id"`
 	At      time.Time `json:"at"`
+}
+
+// TagAssignment is an earlier target of a tag.
+type TagAssignment struct {
+	Tag
+	Name string `json:"name"`
+}
+
+// Assignments returns the retained, ready builds that a tag points or has pointed to, newest first.
+func (t *Template) Assignments(name string) []Tag {
+	current, ok := t.Tags[name]
+	if !ok {
+		return nil
+	}
+	all := []Tag{current}
+	for _, a := range t.TagHistory {
+		if a.Name == name {
+			all = append(all, a.Tag)
+		}
+	}
+	return slices.DeleteFunc(all, func(tag Tag) bool {
+		b, _ := t.Build(tag.BuildID)
+		return b.State != BuildReady
+	})
 }
 
 // Build is one version of a template.

@@ -26,7 +26,7 @@ var resources = map[string]string{
 // the path.
 func actionOf(pattern string, need rbac.Permissions) rbac.Action {
 	method, path, _ := strings.Cut(pattern, " ")
-	names := slices.DeleteFunc(strings.Split(path, "/"), func(part string) bool {
+	names := slices.DeleteFunc(strings.Split(strings.Replace(path, "/events/webhooks", "/webhooks", 1), "/"), func(part string) bool {
 		return part == "" || part[0] == '{' || len(part) == 2 && part[0] == 'v'
 	})
 	if len(names) == 0 {

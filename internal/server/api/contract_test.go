@@ -18,7 +18,7 @@ const (
 		"createdAt updatedAt lastSpawnedAt createdBy"
 )
 
-// TestContract calls every operation of npm e2b 2.62.1. Each must respond with its required fields or with 501. ID, TEMPLATE and BUILD are
+// TestContract calls every operation of npm e2b 2.62.1. Each must respond with its required fields. ID, TEMPLATE and BUILD are
 // placeholders for existing resources.
 func TestContract(t *testing.T) {
 	_, c := newCaller(t)
@@ -29,7 +29,7 @@ func TestContract(t *testing.T) {
 		// fields are those of the response or, for a list, of its first element.
 		fields string
 	}{
-		{"GET", "/default-templates", "", 501, ""},
+		{"GET", "/default-templates", "", 200, contractTemplate},
 		{"GET", "/api-keys", "", 200, "id name mask createdAt"},
 		{"POST", "/api-keys", `{"name":"ci"}`, 201, "id key mask name createdAt"},
 		{"GET", "/sandboxes", "", 200, contractListed},
@@ -64,15 +64,15 @@ func TestContract(t *testing.T) {
 		{"GET", "/templates/TEMPLATE/builds/BUILD/status", "", 200, "templateID buildID status logs logEntries"},
 		{"GET", "/templates/TEMPLATE/files/abc", "", 201, "present"},
 		{"GET", "/templates/TEMPLATE/tags", "", 200, "tag buildID createdAt"},
-		{"GET", "/templates/TEMPLATE/tags/default/assignments", "", 501, ""},
-		{"GET", "/templates/TEMPLATE/tags/count", "", 501, ""},
-		{"GET", "/templates/TEMPLATE/tags/exists?tag=default", "", 501, ""},
-		{"GET", "/templates/TEMPLATE/tags/groups", "", 501, ""},
+		{"GET", "/templates/TEMPLATE/tags/default/assignments", "", 200, "data nextCursor"},
+		{"GET", "/templates/TEMPLATE/tags/count", "", 200, "total"},
+		{"GET", "/templates/TEMPLATE/tags/exists?tag=default", "", 200, "exists normalizedTag"},
+		{"GET", "/templates/TEMPLATE/tags/groups", "", 200, "tags nextCursor"},
 		{"GET", "/templates/aliases/base", "", 200, "templateID public"},
 		{"POST", "/templates/tags", `{"target":"base:default","tags":["v1"]}`, 201, "buildID tags"},
 		{"DELETE", "/templates/tags", `{"name":"base","tags":["v1"]}`, 204, ""},
-		{"GET", "/unstable/teams/default/limits", "", 501, ""},
-		{"GET", "/unstable/teams/default/status", "", 501, ""},
+		{"GET", "/unstable/teams/default/limits", "", 200, "limits"},
+		{"GET", "/unstable/teams/default/status", "", 200, "isBanned isBlocked blockedReason"},
 		{"GET", "/v2/sandboxes", "", 200, contractListed},
 		{"POST", "/v2/sandboxes", `{"templateID":"base"}`, 201, contractSandbox},
 		{"POST", "/v2/sandboxes/ID/connect", "", 200, contractSandbox},

@@ -88,6 +88,8 @@ var bodies = map[string]string{
 	"PATCH /api-keys/{id}":                   `{"name":"renamed"}`,
 	"PUT /v1/files/{hash}":                   `other`,
 	"POST /v1/sandboxes/{id}/fork":           `{"count":1}`,
+	"PATCH /sandboxes/{id}":                  `{"metadata":{"a":"b"}}`,
+	"PATCH /v1/sandboxes/{id}":               `{"metadata":{"a":"b"}}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{}`,
 	"PUT /sandboxes/{id}/network":            `{}`,
 }

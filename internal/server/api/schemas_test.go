@@ -22,6 +22,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.Caller]():                    "Caller",
 	reflect.TypeFor[client.Certificate]():               "Certificate",
 	reflect.TypeFor[client.Certificates]():              "Certificates",
+	reflect.TypeFor[client.UpdateSandboxRequest]():      "SandboxChange",
 	reflect.TypeFor[client.Secret]():                    "Secret",
 	reflect.TypeFor[client.CreateSecretRequest]():       "CreateSecret",
 	reflect.TypeFor[client.RotateSecretRequest]():       "RotateSecret",

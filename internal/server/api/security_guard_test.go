@@ -127,7 +127,7 @@ func TestTwinRoutesNeedTheSamePermissions(t *testing.T) {
 		}
 		needs[r.Pattern] = []any{r.Needs, grants}
 	}
-	sameInV1 := strings.NewReplacer(" /v2/", " /v1/", " /v3/", " /v1/", " /", " /v1/")
+	sameInV1 := strings.NewReplacer(" /events/", " /v1/", " /v2/", " /v1/", " /v3/", " /v1/", " /", " /v1/")
 	for _, pattern := range tenantRoutes(t, changes, creates) {
 		if strings.Contains(pattern, " /v1/") || isPublic(pattern) {
 			continue

@@ -60,6 +60,7 @@ var limits = map[string]limitTest{
 	"POST /api-keys":                         reaches("limit of 3 API keys", 3, nil),
 	"POST /v1/own/keys":                      reaches("limit of 100 API keys", 101, signIn),
 	"POST /access-tokens":                    reaches("limit of 100 API keys", 101, signIn),
+	"POST /events/webhooks":                  reaches("10 webhooks", 10, nil),
 	"POST /v1/webhooks":                      reaches("10 webhooks", 10, nil),
 	"POST /v1/sessions":                      sessionsAreLimited,
 	"POST /v1/provider/sessions":             sessionsAreLimited,

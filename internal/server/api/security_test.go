@@ -60,8 +60,9 @@ var effects = map[effect][]string{
 		"GET /v1/keys", "GET /v1/keys/{id}", "GET /api-keys", "GET /v1/own/keys", "GET /v1/sessions", "GET /v1/users", "GET /v1/users/{name}", "GET /v1/users/{name}/access",
 		"GET /v1/webhooks", "GET /v1/webhooks/{id}", "GET /v1/webhooks/{id}/deliveries",
 		"GET /secrets", "GET /secrets/{id}", "GET /v1/secrets", "GET /v1/secrets/{id}", "GET /.well-known/openid-configuration", "GET /.well-known/jwks.json",
-		// Not implemented.
-		"PATCH /sandboxes/{id}", "POST /templates", "GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
+		"GET /events/sandboxes", "GET /events/sandboxes/{id}", "GET /events/webhooks", "GET /events/webhooks/{id}",
+		"POST /templates", // not implemented
+		"GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",
 	},
 	streams: {
@@ -83,6 +84,7 @@ var effects = map[effect][]string{
 		"DELETE /v1/keys/{id}", "PATCH /api-keys/{id}", "DELETE /api-keys/{id}", "DELETE /v1/own/keys/{id}", "DELETE /access-tokens/{id}",
 		"PUT /v1/users/{name}/role", "PUT /v1/users/{name}/grants/{grant}", "DELETE /v1/users/{name}/grants/{grant}",
 		"PATCH /v1/webhooks/{id}", "DELETE /v1/webhooks/{id}", "POST /v1/webhooks/{id}/test", "POST /v1/webhooks/{id}/deliveries/{delivery}",
+		"PATCH /sandboxes/{id}", "PATCH /v1/sandboxes/{id}", "PATCH /events/webhooks/{id}", "DELETE /events/webhooks/{id}",
 		"POST /v1/password", "PUT /v1/own/password", "POST /v1/second-factor", "PUT /v1/second-factor", "POST /v1/second-factor/remove",
 		"POST /v1/provider/login", "DELETE /v1/sessions/{id}", "POST /e2b/revoke",
 	},
@@ -92,7 +94,7 @@ var effects = map[effect][]string{
 		"POST /v1/volumes", "POST /volumes", "PATCH /v1/volumes/{id}", "POST /v1/networks", "PATCH /v1/networks/{name}",
 		"POST /v1/vms", "POST /vms", "PATCH /v1/vms/{id}", "POST /v1/vms/{id}/duplicate", "POST /v1/vms/{id}/snapshots", "POST /v1/vms/{id}/credentials", "POST /v1/vms/{id}/tickets", "POST /v1/images",
 		"POST /v1/workshops", "PATCH /v1/workshops/{id}", "POST /v1/workshops/{id}/participants", "POST /v1/workshops/{id}/join",
-		"POST /v1/keys", "POST /api-keys", "POST /v1/own/keys", "POST /access-tokens", "POST /v1/webhooks", "POST /secrets", "POST /v1/secrets",
+		"POST /v1/keys", "POST /api-keys", "POST /v1/own/keys", "POST /access-tokens", "POST /v1/webhooks", "POST /events/webhooks", "POST /secrets", "POST /v1/secrets",
 		"POST /v1/sessions", "POST /v1/provider/sessions", "PUT /v1/provider/login",
 	},
 	uploads:  {"PUT /v1/files/{hash}", "PUT /uploads/{hash}"},
@@ -182,6 +184,9 @@ var examples = map[string]string{
 	"PATCH /api-keys/{id}":                   `{"name":"NEW"}`,
 	"POST /v1/own/keys":                      `{"name":"NEW"}`,
 	"POST /access-tokens":                    `{"name":"NEW"}`,
+	"POST /events/webhooks":                  `{"name":"NEW","url":"RECEIVER","events":[],"signatureSecret":"s"}`,
+	"PATCH /sandboxes/{id}":                  `{"metadata":{"a":"NEW"}}`,
+	"PATCH /v1/sandboxes/{id}":               `{"metadata":{"a":"NEW"}}`,
 	"POST /v1/webhooks":                      `{"url":"RECEIVER"}`,
 	"PATCH /v1/webhooks/{id}":                `{"enabled":false}`,
 }

@@ -37,6 +37,10 @@ type EventQuery struct {
 	SandboxID types.SandboxID
 	Type      string
 	Since     time.Time
+	// Types selects any of several types. Oldest selects the oldest events even without After or Since. Offset skips events at that end.
+	Types  []string
+	Oldest bool
+	Offset int
 	// After excludes events up to and including this ID.
 	After int64
 	// Limit is 1 to MaxEvents; 0 means 100.

@@ -28,6 +28,7 @@ func sandboxEvents() []EventType {
 		{"adopted", "the sandbox's node restarted and found it still running"},
 		{"timeout_set", "the sandbox's timeout was changed"},
 		{"egress_set", "the sandbox's outbound rules were changed"},
+		{"metadata_set", "the sandbox's metadata was changed"},
 		{"out_of_memory", "the kernel killed a process in the sandbox for lack of memory"},
 		{"paused", "the sandbox was paused"},
 		{"resumed", "the sandbox was resumed"},

@@ -12,6 +12,8 @@ import (
 type Limits struct {
 	// MaxTimeout is the longest sandbox timeout: 24 h by default.
 	MaxTimeout time.Duration
+	// EventRetention is how long the history retains events. The API only reports it.
+	EventRetention time.Duration
 	// CreateDeadline limits a create across all nodes that it tries: 55 s by default, below the clients' 60 s.
 	CreateDeadline time.Duration
 	// CallDeadline limits every other call to a node: 15 s by default.

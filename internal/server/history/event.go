@@ -43,6 +43,10 @@ type Query struct {
 	Sandbox types.SandboxID
 	Node    types.NodeID
 	Type    string
+	// Types selects any of several types. Oldest selects the oldest events even without After or Since. Offset skips events at that end.
+	Types  []string
+	Oldest bool
+	Offset int
 	// Since is the earliest time of interest.
 	Since time.Time
 	// After is the last ID that the caller has seen.
@@ -65,7 +69,7 @@ func (q Query) limit() int {
 }
 
 // forward reports whether the query reads forward from a cursor, instead of selecting the newest events.
-func (q Query) forward() bool { return q.After > 0 || !q.Since.IsZero() }
+func (q Query) forward() bool { return q.Oldest || q.After > 0 || !q.Since.IsZero() }
 
 // truncated returns e with its texts truncated, or ErrInvalid if it has no valid type.
 func truncated(e Event) (Event, error) {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// createMetadataTable adds the table with the metadata of sandboxes. Metadata does not change and can be large, so it is stored once per
+// createMetadataTable adds the table with the metadata of sandboxes. Metadata can be large, so only the latest is stored for a
 // sandbox, until that sandbox's last event is removed. This is not a migration step: earlier versions can still open the file.
 const createMetadataTable = `
 	CREATE TABLE IF NOT EXISTS sandbox_metadata (
@@ -25,16 +25,18 @@ const createMetadataTable = `
 // selectMetadata is the metadata of an event's sandbox. An event never gets the metadata of another project.
 const selectMetadata = "(SELECT metadata FROM sandbox_metadata WHERE sandbox = sandbox_id AND project = coalesce(" + projectOf + ", ''))"
 
-// insertMetadata stores the metadata of the events' sandboxes, unless it is stored already.
+// insertMetadata stores the metadata of the events' sandboxes, unless it is stored already and the event has not changed it.
 func (h *History) insertMetadata(ctx context.Context, tx *sql.Tx, events []Event) error {
 	for i := range events {
 		e := &events[i]
-		if !h.hasMetadata || e.SandboxID == "" || len(e.Metadata) == 0 {
+		changed := e.Type == "metadata_set"
+		if !h.hasMetadata || e.SandboxID == "" || len(e.Metadata) == 0 && !changed {
 			continue
 		}
 		text, err := json.Marshal(e.Metadata)
 		if err == nil {
-			_, err = tx.ExecContext(ctx, "INSERT INTO sandbox_metadata VALUES (?, ?, ?) ON CONFLICT DO NOTHING", string(e.SandboxID), string(e.Project), string(text))
+			_, err = tx.ExecContext(ctx, "INSERT INTO sandbox_metadata VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET metadata = excluded.metadata WHERE ?",
+				string(e.SandboxID), string(e.Project), string(text), changed)
 		}
 		if err != nil {
 			return fmt.Errorf("insert metadata of sandbox %s: %w", e.SandboxID, err)

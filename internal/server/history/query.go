@@ -63,6 +63,10 @@ func selectEvents(q Query) (text string, args []any) {
 	if q.Type != "" {
 		add("type = ?", q.Type)
 	}
+	if len(q.Types) > 0 {
+		list, _ := json.Marshal(q.Types)                               // strings are always encodable
+		add("+type IN (SELECT value FROM json_each(?))", string(list)) // the plus keeps the scan in the order of IDs
+	}
 	if !q.Since.IsZero() {
 		add("time >= ?", q.Since.UnixNano())
 	}
@@ -78,8 +82,8 @@ func selectEvents(q Query) (text string, args []any) {
 	if !q.forward() {
 		b.WriteString(" DESC")
 	}
-	b.WriteString(" LIMIT ?")
-	return b.String(), append(args, q.limit())
+	b.WriteString(" LIMIT ? OFFSET ?")
+	return b.String(), append(args, q.limit(), q.Offset)
 }
 
 func scanEvent(rows *sql.Rows) (Event, error) {

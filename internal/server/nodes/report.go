@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -300,7 +301,13 @@ func changeEvent(change *nodev1.Change, box types.Sandbox, now time.Time) cluste
 	e := cluster.Event{
 		Time: wire.TimeFromWire(change.GetTime()), Type: change.GetType(), NodeID: box.NodeID, SandboxID: box.ID, Project: box.Project,
 		Sequence: change.GetSequence(), Message: cmp.Or(change.GetMessage(), box.Reason),
-		Fields: map[string]string{"state": string(box.State), "template": box.TemplateName}, Metadata: box.Metadata,
+		Fields: map[string]string{"state": string(box.State), "template": box.TemplateName, "template_id": string(box.TemplateID)}, Metadata: box.Metadata,
+	}
+	if box.Resumes > 0 {
+		e.Fields["resumes"] = strconv.FormatInt(box.Resumes, 10)
+	}
+	if e.Type == "timeout_set" && !box.EndAt.IsZero() {
+		e.Fields["end_at"] = box.EndAt.UTC().Format(time.RFC3339)
 	}
 	e.Time = cmp.Or(e.Time, now)
 	if e.Message == "" {

@@ -348,13 +348,15 @@ func (r *Records) Query(_ context.Context, q cluster.EventQuery) ([]cluster.Even
 	out := []cluster.Event{}
 	for _, e := range r.events {
 		if q.Scope.Sees(e.Project) && (q.SandboxID == "" || e.SandboxID == q.SandboxID) && (q.Type == "" || e.Type == q.Type) && e.ID > q.After &&
-			!e.Time.Before(q.Since) {
+			!e.Time.Before(q.Since) && (len(q.Types) == 0 || slices.Contains(q.Types, e.Type)) {
 			out = append(out, e)
 		}
 	}
-	if q.After == 0 && q.Since.IsZero() {
+	if !q.Oldest && q.After == 0 && q.Since.IsZero() {
+		out = out[:max(0, len(out)-q.Offset)]
 		return out[max(0, len(out)-q.Limit):], nil
 	}
+	out = out[min(len(out), q.Offset):]
 	return out[:min(len(out), q.Limit)], nil
 }
 

@@ -347,6 +347,10 @@ func setTag(t *types.Template, tag, build string, now time.Time) {
 	if t.Tags == nil {
 		t.Tags = make(map[string]types.Tag)
 	}
+	const maxHistory = 100
+	if old, moved := t.Tags[tag]; moved && old.BuildID != build {
+		t.TagHistory = append([]types.TagAssignment{{Tag: old, Name: tag}}, t.TagHistory[:min(len(t.TagHistory), maxHistory-1)]...)
+	}
 	t.Tags[tag] = types.Tag{BuildID: build, At: now}
 }
 

@@ -35,6 +35,9 @@ type Hook struct {
 	CreatedAt time.Time `json:"created_at"`
 	// IssuedBy is who last set the URL.
 	IssuedBy types.Issuer `json:"issued_by,omitzero"`
+	// E2B selects the body and the signature of E2B's webhooks. Only those have a Name.
+	E2B  bool   `json:"e2b,omitempty"`
+	Name string `json:"name,omitempty"`
 }
 
 // Config holds the dependencies of the webhook manager.
@@ -76,6 +79,8 @@ type Change struct {
 	URL     *string
 	Events  *[]string
 	Enabled *bool
+	// E2B makes it a webhook in E2B's format.
+	E2B *E2BChange
 	// Anywhere means that the caller is a cluster administrator.
 	Anywhere bool
 
@@ -99,6 +104,9 @@ func (c Change) apply(h *Hook) error {
 	}
 	if c.Enabled != nil {
 		h.Off = !*c.Enabled
+	}
+	if c.E2B != nil {
+		return c.E2B.apply(h)
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 	if e.ID == 0 {
 		d.ID = "test" + strings.ToLower(rand.Text()[:12])
 	}
-	body, err := json.Marshal(Payload(e))
+	body, header, err := encode(h, e, &d)
 	if err != nil {
 		d.Answer = err.Error()
 		return d
@@ -120,12 +120,9 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 		d.Answer = err.Error()
 		return d
 	}
-	stamp := strconv.FormatInt(d.At.Unix(), 10)
-	for name, value := range map[string]string{
-		"Content-Type": "application/json", "User-Agent": "cloister", "Webhook-Id": d.ID, "Webhook-Timestamp": stamp, "Webhook-Signature": sign(h.Secret, d.ID, stamp, body),
-	} {
-		req.Header.Set(name, value)
-	}
+	req.Header = header
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("User-Agent", "cloister")
 	by := hs.guarded
 	if h.Anywhere {
 		by = hs.open
@@ -146,6 +143,16 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 		d.State = Delivered
 	}
 	return d
+}
+
+// encode returns the body of a delivery, and the headers that identify and sign it.
+func encode(h *Hook, e cluster.Event, d *Delivery) ([]byte, http.Header, error) {
+	if h.E2B {
+		return encodeE2B(h, e, d)
+	}
+	body, err := json.Marshal(Payload(e))
+	stamp := strconv.FormatInt(d.At.Unix(), 10)
+	return body, http.Header{"Webhook-Id": {d.ID}, "Webhook-Timestamp": {stamp}, "Webhook-Signature": {sign(h.Secret, d.ID, stamp, body)}}, err
 }
 
 // sign returns the signature in the format of standardwebhooks.com.

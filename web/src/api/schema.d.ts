@@ -848,7 +848,8 @@ export interface paths {
         delete: operations["killSandbox"];
         options?: never;
         head?: never;
-        patch?: never;
+        /** Change a running sandbox's metadata. */
+        patch: operations["updateSandbox"];
         trace?: never;
     };
     "/v1/sandboxes/{id}/egress": {
@@ -3038,7 +3039,7 @@ export interface components {
              * @default node
              * @enum {string}
              */
-            role?: "node" | "proxy";
+            role?: "node" | "proxy" | "server";
             /**
              * Format: int64
              * @default 3600
@@ -4102,6 +4103,13 @@ export interface components {
             /** @description Volumes that are mounted for its lifetime. */
             volumes?: components["schemas"]["VolumeMount"][];
         };
+        /** @description Changes to a running sandbox. */
+        SandboxChange: {
+            /** @description The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change. */
+            metadata: {
+                [key: string]: string;
+            };
+        };
         /** @description The nodes that could run a sandbox. */
         Schedule: {
             /**
@@ -4500,7 +4508,7 @@ export interface components {
             /** Format: date-time */
             revoked_at?: string;
             /** @enum {string} */
-            role: "node" | "proxy";
+            role: "node" | "proxy" | "server";
             /** @enum {string} */
             state: "valid" | "expired" | "used" | "revoked";
             /** @description Number of hosts that have joined with it. */
@@ -6798,6 +6806,43 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    updateSandbox: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SandboxChange"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };

@@ -21,7 +21,8 @@ func Routes(s *server.Server, domain string) []httpio.Route {
 	}
 	return httpio.Group("E2B-compatible routes", slices.Concat(
 		[]httpio.Route{{Method: "GET", Path: "/health", Handle: health, Permission: rbac.Public, Summary: "Check that the server is up."}},
-		sandboxRoutes(s, sandboxDomain), snapshotRoutes(s), templateRoutes(s), volumeRoutes(s), secretRoutes(s), teamRoutes(s), nodeRoutes(s), keyRoutes(s), unsupportedRoutes(),
+		sandboxRoutes(s, sandboxDomain), snapshotRoutes(s), templateRoutes(s), volumeRoutes(s), secretRoutes(s), teamRoutes(s), nodeRoutes(s), keyRoutes(s),
+		eventRoutes(s), webhookRoutes(s),
 	))
 }
 

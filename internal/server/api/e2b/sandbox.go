@@ -46,7 +46,7 @@ func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log."},
 		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy)."},
 		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.updateNetwork, Permission: rbac.UseProject, Summary: "Replace a running sandbox's outbound rules."},
-		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.unsupported("changing the metadata of a sandbox"), Permission: rbac.ViewProject, Summary: unsupportedSummary},
+		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Change a running sandbox's metadata."},
 	}
 }
 
@@ -192,4 +192,23 @@ func (h *sandboxHandler) kill(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return httpio.Empty(w)
+}
+
+// update changes the metadata.
+func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	var body struct {
+		Metadata map[string]string `json:"metadata"`
+	}
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	box, err := h.sandboxes.SetMetadata(r.Context(), id, body.Metadata)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, listedToWire(box))
 }

@@ -57,8 +57,8 @@ func (h *teamHandler) maxMetric(w http.ResponseWriter, r *http.Request) error {
 
 // usage returns the usage of the caller's project for each interval of the requested range, which defaults to the last day.
 func (h *teamHandler) usage(r *http.Request) (all []teamMetric, since time.Time, err error) {
-	if id, own := r.PathValue("id"), types.ScopeOf(r.Context()).Project(); id != own.String() {
-		return nil, since, errdefs.NotFoundf("team %q does not exist", id)
+	if err := checkTeam(r); err != nil {
+		return nil, since, err
 	}
 	values, err := httpio.Query(r)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -30,6 +31,12 @@ func templateRoutes(s *server.Server) []httpio.Route {
 		{Method: "PATCH", Path: "/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template (legacy)."},
 		{Method: "DELETE", Path: "/templates/{id}", Handle: h.delete, Permission: rbac.UseProject, Summary: "Delete a template."},
 		{Method: "GET", Path: "/templates/{id}/{part}", Handle: h.getAliasOrTags, Permission: rbac.ViewProject, Summary: "Resolve an alias (`/templates/aliases/{alias}`) or list tags (`/templates/{id}/tags`)."},
+		{Method: "GET", Path: "/default-templates", Handle: h.listDefaults, Permission: rbac.ViewProject, Summary: "List the templates that the project `default` shares."},
+		{Method: "GET", Path: "/templates/{id}/tags/count", Handle: h.tagQuery(countTags), Permission: rbac.ViewProject, Summary: "Count a template's tags."},
+		{Method: "GET", Path: "/templates/{id}/tags/exists", Handle: h.tagQuery(tagExists), Permission: rbac.ViewProject, Summary: "Check whether a tag exists."},
+		{Method: "GET", Path: "/templates/{id}/tags/groups", Handle: h.tagQuery(tagGroups), Permission: rbac.ViewProject, Summary: "List tags with their latest assignments."},
+		{Method: "GET", Path: "/templates/{id}/tags/{tag}/assignments", Handle: h.tagQuery(tagAssignments), Permission: rbac.ViewProject, Summary: "List a tag's assignments."},
+		{Method: "POST", Path: "/templates", Handle: buildFromPush, Permission: rbac.ViewProject, Summary: "Not supported; responds with 501."},
 		{Method: "POST", Path: "/templates/tags", Handle: h.assignTags, Permission: rbac.UseProject, Summary: "Add tags to a build."},
 		{Method: "DELETE", Path: "/templates/tags", Handle: h.removeTags, Permission: rbac.UseProject, Summary: "Remove tags from a template."},
 		{Method: "POST", Path: "/v3/templates", Handle: h.requestBuild, Permission: rbac.UseProject, Summary: "Register a build."},
@@ -98,6 +105,27 @@ func (h *templateHandler) list(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	return httpio.JSON(w, http.StatusOK, out)
+}
+
+// listDefaults returns the default template and the public templates of the project "default", in order of ID.
+func (h *templateHandler) listDefaults(w http.ResponseWriter, r *http.Request) error {
+	all, err := h.templates.ListTemplates(r.Context())
+	if err != nil {
+		return err
+	}
+	out := []templateWire{}
+	for _, t := range all {
+		if t.Project == "" && t.Kind != types.TemplateSnapshot && (t.Public || slices.Contains(t.Names, templates.DefaultTemplate)) {
+			out = append(out, templateToWire(t))
+		}
+	}
+	slices.SortFunc(out, func(a, b templateWire) int { return cmp.Compare(a.TemplateID, b.TemplateID) })
+	return httpio.JSON(w, http.StatusOK, out)
+}
+
+// buildFromPush names the missing feature of older clients, so that their users do not suspect a wrong URL.
+func buildFromPush(http.ResponseWriter, *http.Request) error {
+	return notSupported("building a template from an image that the client pushes")
 }
 
 type buildWire struct {

@@ -720,6 +720,10 @@ Sandbox:
   volumes: Volumes that are mounted for its lifetime.
   network_address: Its fixed address in its network. The metadata key cloister.dev/network selects the network.
 
+SandboxChange:
+  _: Changes to a running sandbox.
+  metadata: The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change.
+
 Schedule:
   _: The nodes that could run a sandbox.
   fits: Number of such sandboxes that the cluster has capacity for.

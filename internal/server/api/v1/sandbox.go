@@ -107,6 +107,12 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Responses: httpio.OK[[]client.LogEntry](), Errors: []int{400, 404, 503},
 		},
 		{
+			Method: "PATCH", Path: "/v1/sandboxes/{id}", Handle: h.update, Permission: rbac.UseProject,
+			ID: "updateSandbox", Summary: "Change a running sandbox's metadata.",
+			Params:  []httpio.Param{httpio.PathParam("id", "Sandbox ID.")},
+			Request: httpio.JSONBody[client.UpdateSandboxRequest](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "PUT", Path: "/v1/sandboxes/{id}/egress", Handle: h.setEgress, Permission: rbac.UseProject,
 			ID: "setEgress", Summary: "Replace a running sandbox's outbound rules.",
 			Description: "Connections that the new rules deny are reset. Empty rules give the sandbox internet access.",

@@ -106,3 +106,20 @@ func (h *sandboxHandler) rollback(w http.ResponseWriter, r *http.Request) error 
 	}
 	return h.write(w, r, http.StatusOK, box)
 }
+
+// update changes the metadata.
+func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	var body client.UpdateSandboxRequest
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	box, err := h.sandboxes.SetMetadata(r.Context(), id, body.Metadata)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
+}

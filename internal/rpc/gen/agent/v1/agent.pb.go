@@ -5617,6 +5617,102 @@ func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
 	return nil
 }
 
+type SetMetadataRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Metadata      map[string]string      `protobuf:"bytes,2,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetMetadataRequest) Reset() {
+	*x = SetMetadataRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMetadataRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMetadataRequest) ProtoMessage() {}
+
+func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
+func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *SetMetadataRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetMetadataRequest) GetMetadata() map[string]string {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+type SetMetadataResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetMetadataResponse) Reset() {
+	*x = SetMetadataResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMetadataResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMetadataResponse) ProtoMessage() {}
+
+func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
+func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *SetMetadataResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
 type SetEgressRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -5628,7 +5724,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5640,7 +5736,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5653,7 +5749,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -5679,7 +5775,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5691,7 +5787,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5704,7 +5800,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -5725,7 +5821,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5737,7 +5833,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5750,7 +5846,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -5775,7 +5871,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5787,7 +5883,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5800,7 +5896,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 type EgressLogRequest struct {
@@ -5815,7 +5911,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +5923,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +5936,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -5885,7 +5981,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5897,7 +5993,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5910,7 +6006,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -6006,7 +6102,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6114,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6127,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -6052,7 +6148,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6064,7 +6160,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6077,7 +6173,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -6118,7 +6214,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6226,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6239,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -6211,7 +6307,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6223,7 +6319,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6236,7 +6332,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -6257,7 +6353,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6269,7 +6365,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6282,7 +6378,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -6320,7 +6416,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6428,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6441,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -6392,7 +6488,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6404,7 +6500,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6417,7 +6513,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -6471,7 +6567,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6483,7 +6579,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6496,7 +6592,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -6653,7 +6749,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6665,7 +6761,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6678,7 +6774,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *BuildStep) GetType() string {
@@ -6718,7 +6814,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6730,7 +6826,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6743,7 +6839,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -6766,7 +6862,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6874,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +6887,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6856,7 +6952,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6868,7 +6964,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6881,7 +6977,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -7013,7 +7109,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7025,7 +7121,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7038,7 +7134,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -7063,7 +7159,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7171,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7184,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 type Load struct {
@@ -7110,7 +7206,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7218,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7231,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7684,6 +7780,14 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x03R\n" +
 	"generation\"A\n" +
 	"\x12SetTimeoutResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"\xa9\x01\n" +
+	"\x12SetMetadataRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12F\n" +
+	"\bmetadata\x18\x02 \x03(\v2*.agent.v1.SetMetadataRequest.MetadataEntryR\bmetadata\x1a;\n" +
+	"\rMetadataEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"B\n" +
+	"\x13SetMetadataResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"Q\n" +
 	"\x10SetEgressRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
@@ -7850,13 +7954,14 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xd1\x14\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\x9d\x15\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
 	"\x04Kill\x12\x15.agent.v1.KillRequest\x1a\x16.agent.v1.KillResponse\x12G\n" +
 	"\n" +
-	"SetTimeout\x12\x1b.agent.v1.SetTimeoutRequest\x1a\x1c.agent.v1.SetTimeoutResponse\x12D\n" +
+	"SetTimeout\x12\x1b.agent.v1.SetTimeoutRequest\x1a\x1c.agent.v1.SetTimeoutResponse\x12J\n" +
+	"\vSetMetadata\x12\x1c.agent.v1.SetMetadataRequest\x1a\x1d.agent.v1.SetMetadataResponse\x12D\n" +
 	"\tSetEgress\x12\x1a.agent.v1.SetEgressRequest\x1a\x1b.agent.v1.SetEgressResponse\x12D\n" +
 	"\tEgressLog\x12\x1a.agent.v1.EgressLogRequest\x1a\x1b.agent.v1.EgressLogResponse\x12e\n" +
 	"\x14SetEgressCredentials\x12%.agent.v1.SetEgressCredentialsRequest\x1a&.agent.v1.SetEgressCredentialsResponse\x12>\n" +
@@ -7905,7 +8010,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -7989,47 +8094,50 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*KillResponse)(nil),                 // 79: agent.v1.KillResponse
 	(*SetTimeoutRequest)(nil),            // 80: agent.v1.SetTimeoutRequest
 	(*SetTimeoutResponse)(nil),           // 81: agent.v1.SetTimeoutResponse
-	(*SetEgressRequest)(nil),             // 82: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 83: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 84: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 85: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 86: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 87: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 88: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 89: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 90: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 91: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 92: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 93: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 94: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 95: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 96: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 97: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 98: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 99: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 100: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 101: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                         // 102: agent.v1.Load
-	nil,                                  // 103: agent.v1.Storage.ParametersEntry
-	nil,                                  // 104: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 105: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 106: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 107: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 108: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 109: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 110: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 111: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 112: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 113: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 114: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 115: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),        // 116: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 117: google.protobuf.Duration
+	(*SetMetadataRequest)(nil),           // 82: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 83: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 84: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 85: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 86: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 87: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 88: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 89: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 90: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 91: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 92: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 93: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 94: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 95: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 96: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 97: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 98: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 99: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 100: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 101: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 102: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 103: agent.v1.RemoveTemplateResponse
+	(*Load)(nil),                         // 104: agent.v1.Load
+	nil,                                  // 105: agent.v1.Storage.ParametersEntry
+	nil,                                  // 106: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 107: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 108: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 109: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 110: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 111: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 112: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 113: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 114: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 115: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 116: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 117: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 118: agent.v1.BuildRequest.RunEnvEntry
+	(*timestamppb.Timestamp)(nil),        // 119: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 120: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	116, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	117, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	119, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	120, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8038,198 +8146,202 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	103, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	105, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	116, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	119, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	117, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	120, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	104, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	106, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	105, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	107, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	117, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	117, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	117, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	120, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	120, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	120, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	102, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	104, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	106, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	108, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	104, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	104, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	102, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	104, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	104, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	116, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	119, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	107, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	109, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	117, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	104, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	120, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	104, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	104, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	108, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	110, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	109, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	111, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	110, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	116, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	116, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	116, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	112, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	119, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	119, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	119, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	116, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	119, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	117, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	117, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	120, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	120, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	111, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	112, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	117, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	113, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	114, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	120, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	113, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	115, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	102, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	104, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	120, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	72,  // 94: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	71,  // 95: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	116, // 96: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	116, // 97: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	87,  // 98: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	116, // 99: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	116, // 100: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	116, // 101: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	90,  // 102: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	116, // 103: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	116, // 104: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	114, // 105: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	93,  // 106: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 107: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	96,  // 108: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	70,  // 109: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	67,  // 110: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	115, // 111: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	50,  // 112: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	117, // 113: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 114: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	93,  // 115: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 116: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	49,  // 117: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	70,  // 118: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	67,  // 119: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	70,  // 120: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 121: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 122: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 123: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 124: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 125: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 126: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	86,  // 127: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	84,  // 128: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	89,  // 129: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	92,  // 130: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	95,  // 131: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	98,  // 132: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 133: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 134: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 135: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	100, // 136: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 137: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 138: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 139: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 140: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 141: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 142: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 143: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 144: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 145: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 146: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 147: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 148: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 149: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 150: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 151: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 152: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 153: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 154: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 155: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 156: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 157: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 158: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 159: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 160: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 161: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 162: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 163: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 164: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	88,  // 165: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	85,  // 166: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	91,  // 167: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	94,  // 168: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	97,  // 169: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	99,  // 170: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 171: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 172: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 173: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	101, // 174: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 175: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 176: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 177: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 178: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 179: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 180: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 181: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 182: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 183: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 184: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 185: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 186: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 187: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 188: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 189: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 190: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 191: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 192: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 193: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 194: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 195: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 196: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 197: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	160, // [160:198] is the sub-list for method output_type
-	122, // [122:160] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	116, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	119, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	119, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	119, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	119, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	119, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	119, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	119, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	117, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	118, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	120, // 115: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	2,   // 116: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	95,  // 117: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 118: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	49,  // 119: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	70,  // 120: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	67,  // 121: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	70,  // 122: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 123: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 124: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 125: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 126: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 127: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 128: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 129: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 130: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 131: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 132: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 133: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 134: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 135: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 136: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 137: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 138: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 139: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 140: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 141: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 142: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 143: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 144: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 145: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 146: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 147: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 148: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 149: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 150: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 151: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 152: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 153: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 154: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 155: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 156: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 157: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 158: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 159: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 160: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 161: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 162: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 163: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 164: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 165: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 166: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 167: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 168: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 169: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 170: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 171: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 172: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 173: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 174: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 175: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 176: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 177: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 178: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 179: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 180: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 181: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 182: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 183: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 184: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 185: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 186: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 187: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 188: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 189: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 190: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 191: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 192: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 193: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 194: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 195: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 196: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 197: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 198: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 199: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 200: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 201: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	163, // [163:202] is the sub-list for method output_type
+	124, // [124:163] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -8244,7 +8356,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   113,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -42,6 +42,9 @@ const (
 	AgentServiceKillProcedure = "/agent.v1.AgentService/Kill"
 	// AgentServiceSetTimeoutProcedure is the fully-qualified name of the AgentService's SetTimeout RPC.
 	AgentServiceSetTimeoutProcedure = "/agent.v1.AgentService/SetTimeout"
+	// AgentServiceSetMetadataProcedure is the fully-qualified name of the AgentService's SetMetadata
+	// RPC.
+	AgentServiceSetMetadataProcedure = "/agent.v1.AgentService/SetMetadata"
 	// AgentServiceSetEgressProcedure is the fully-qualified name of the AgentService's SetEgress RPC.
 	AgentServiceSetEgressProcedure = "/agent.v1.AgentService/SetEgress"
 	// AgentServiceEgressLogProcedure is the fully-qualified name of the AgentService's EgressLog RPC.
@@ -133,6 +136,8 @@ type AgentServiceClient interface {
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
+	// SetMetadata replaces the metadata of a running sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	SetMetadata(context.Context, *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error)
 	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
 	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
@@ -243,6 +248,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AgentServiceSetTimeoutProcedure,
 			connect.WithSchema(agentServiceMethods.ByName("SetTimeout")),
+			connect.WithClientOptions(opts...),
+		),
+		setMetadata: connect.NewClient[v1.SetMetadataRequest, v1.SetMetadataResponse](
+			httpClient,
+			baseURL+AgentServiceSetMetadataProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("SetMetadata")),
 			connect.WithClientOptions(opts...),
 		),
 		setEgress: connect.NewClient[v1.SetEgressRequest, v1.SetEgressResponse](
@@ -458,6 +469,7 @@ type agentServiceClient struct {
 	get                  *connect.Client[v1.GetRequest, v1.GetResponse]
 	kill                 *connect.Client[v1.KillRequest, v1.KillResponse]
 	setTimeout           *connect.Client[v1.SetTimeoutRequest, v1.SetTimeoutResponse]
+	setMetadata          *connect.Client[v1.SetMetadataRequest, v1.SetMetadataResponse]
 	setEgress            *connect.Client[v1.SetEgressRequest, v1.SetEgressResponse]
 	egressLog            *connect.Client[v1.EgressLogRequest, v1.EgressLogResponse]
 	setEgressCredentials *connect.Client[v1.SetEgressCredentialsRequest, v1.SetEgressCredentialsResponse]
@@ -524,6 +536,15 @@ func (c *agentServiceClient) Kill(ctx context.Context, req *v1.KillRequest) (*v1
 // SetTimeout calls agent.v1.AgentService.SetTimeout.
 func (c *agentServiceClient) SetTimeout(ctx context.Context, req *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error) {
 	response, err := c.setTimeout.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetMetadata calls agent.v1.AgentService.SetMetadata.
+func (c *agentServiceClient) SetMetadata(ctx context.Context, req *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error) {
+	response, err := c.setMetadata.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -844,6 +865,8 @@ type AgentServiceHandler interface {
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
+	// SetMetadata replaces the metadata of a running sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	SetMetadata(context.Context, *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error)
 	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
 	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
@@ -950,6 +973,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceSetTimeoutProcedure,
 		svc.SetTimeout,
 		connect.WithSchema(agentServiceMethods.ByName("SetTimeout")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceSetMetadataHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceSetMetadataProcedure,
+		svc.SetMetadata,
+		connect.WithSchema(agentServiceMethods.ByName("SetMetadata")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceSetEgressHandler := connect.NewUnaryHandlerSimple(
@@ -1166,6 +1195,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceKillHandler.ServeHTTP(w, r)
 		case AgentServiceSetTimeoutProcedure:
 			agentServiceSetTimeoutHandler.ServeHTTP(w, r)
+		case AgentServiceSetMetadataProcedure:
+			agentServiceSetMetadataHandler.ServeHTTP(w, r)
 		case AgentServiceSetEgressProcedure:
 			agentServiceSetEgressHandler.ServeHTTP(w, r)
 		case AgentServiceEgressLogProcedure:
@@ -1257,6 +1288,10 @@ func (UnimplementedAgentServiceHandler) Kill(context.Context, *v1.KillRequest) (
 
 func (UnimplementedAgentServiceHandler) SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.SetTimeout is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) SetMetadata(context.Context, *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.SetMetadata is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error) {

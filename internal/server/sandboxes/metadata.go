@@ -1,0 +1,66 @@
+package sandboxes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+// SetMetadata sets keys of a running sandbox's metadata, and removes those whose value is empty.
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes map[string]string) (types.Sandbox, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
+	defer cancel()
+	if _, err := c.cluster.Resolve(ctx, id); err != nil { // before the lock, which another project must not take
+		return types.Sandbox{}, err
+	}
+	release, err := c.cluster.Locks.Acquire(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	defer release()
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	if h.Sandbox.State == types.StatePaused {
+		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused: resume it before you change its metadata", id)
+	}
+	metadata, err := mergeMetadata(h.Sandbox.Metadata, changes)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	resp, err := h.Agent.SetMetadata(ctx, &agentv1.SetMetadataRequest{Id: string(id), Metadata: metadata})
+	if err = wire.FromNode(h.Sandbox.NodeID, err); errors.Is(err, errdefs.ErrUnsupported) {
+		err = errdefs.Unsupportedf("node %s runs an earlier version: upgrade it", c.cluster.Nodes.NameOf(h.Sandbox.NodeID))
+	}
+	if err != nil {
+		return types.Sandbox{}, fmt.Errorf("set the metadata of sandbox %s: %w", id, err)
+	}
+	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
+}
+
+func mergeMetadata(old, changes map[string]string) (map[string]string, error) {
+	if changes == nil {
+		return nil, errdefs.Invalidf("metadata is missing: expected the keys to set, with null for those to remove")
+	}
+	out := make(map[string]string)
+	maps.Copy(out, old)
+	for key, value := range changes {
+		if strings.HasPrefix(key, types.LabelPrefix) && value != old[key] { // they decide the owner, the network and the placement
+			return nil, errdefs.Invalidf("metadata %.80q: keys that start with %s are fixed at creation", key, types.LabelPrefix)
+		}
+		if out[key] = value; value == "" {
+			delete(out, key)
+		}
+	}
+	return out, cluster.CheckMetadata(out)
+}
