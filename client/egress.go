@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"time"
@@ -44,6 +45,26 @@ func (r EgressRules) empty() bool {
 	return len(r.Allow)+len(r.Deny)+len(r.Headers)+len(r.InjectHosts) == 0 && r.Proxy.Address == "" && !r.Proxied
 }
 
+// EgressLists are the lists Allow and Deny of EgressRules.
+type EgressLists struct {
+	Allow []string `json:"allow,omitempty"`
+	Deny  []string `json:"deny,omitempty"`
+}
+
+// checkApplied returns an error if the server has ignored the lists, as earlier versions do.
+func (l *EgressLists) checkApplied(got *EgressLists) error {
+	if l != nil && len(l.Deny) > 0 && got == nil {
+		return errors.New("the server is too old for outbound rules")
+	}
+	return nil
+}
+
+// EgressCeiling lists all that a project's sandboxes, builds and VMs may reach.
+type EgressCeiling struct {
+	// Allow has the syntax of EgressRules.Allow. An empty list allows nothing.
+	Allow []string `json:"allow,omitempty"`
+}
+
 // EgressEntry is a line of a sandbox's egress log: a decision on a connection or a DNS query, or the end of a connection.
 type EgressEntry struct {
 	Time time.Time `json:"time"`
@@ -77,4 +98,30 @@ func (c *Client) SetSandboxEgress(ctx context.Context, id string, rules EgressRu
 func (c *Client) GetSandboxEgressLog(ctx context.Context, id string, after time.Time, limit int) ([]EgressEntry, error) {
 	q := url.Values{"after": {formatTime(after)}, "limit": {formatInt(int64(limit))}}
 	return get[[]EgressEntry](ctx, c, withQuery("/v1/sandboxes/"+url.PathEscape(id)+"/egress/log", q))
+}
+
+// AddSandboxEgress adds entries to a running sandbox's outbound rules. Its injected headers and its proxy stay.
+func (c *Client) AddSandboxEgress(ctx context.Context, id string, more EgressLists) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPatch, "/v1/sandboxes/"+url.PathEscape(id)+"/egress", more, &out)
+	return out, err
+}
+
+// SetVMEgress replaces a VM's outbound rules. Empty lists give it internet access.
+func (c *Client) SetVMEgress(ctx context.Context, name string, rules EgressLists) (VM, error) {
+	var out VM
+	_, err := c.call(ctx, http.MethodPut, "/v1/vms/"+url.PathEscape(name)+"/egress", rules, &out)
+	return out, err
+}
+
+// SetEgressCeiling sets a project's outbound ceiling, and applies it to the project's sandboxes and VMs.
+func (c *Client) SetEgressCeiling(ctx context.Context, project string, ceiling EgressCeiling) error {
+	_, err := c.call(ctx, http.MethodPut, "/v1/projects/"+url.PathEscape(project)+"/egress", ceiling, nil)
+	return err
+}
+
+// DeleteEgressCeiling removes a project's outbound ceiling. Sandboxes and VMs retain their rules.
+func (c *Client) DeleteEgressCeiling(ctx context.Context, project string) error {
+	_, err := c.call(ctx, http.MethodDelete, "/v1/projects/"+url.PathEscape(project)+"/egress", nil, nil)
+	return err
 }

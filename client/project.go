@@ -47,6 +47,8 @@ type Project struct {
 	Quota *Quota `json:"quota,omitempty"`
 	// Use is nil if the server is too old to support quotas.
 	Use *QuotaUsage `json:"use,omitempty"`
+	// EgressCeiling is nil if the project has none.
+	EgressCeiling *EgressCeiling `json:"egress_ceiling,omitempty"`
 }
 
 // CreateProjectRequest is the body of POST /v1/projects.

@@ -24,6 +24,8 @@ type Template struct {
 	Engine       string    `json:"engine,omitempty"`
 	CreatedAt    time.Time `json:"created_at"`
 	UpdatedAt    time.Time `json:"updated_at"`
+	// Egress are the outbound rules of its builds, and of its sandboxes that request none.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // Tag points to a build of a template.
@@ -141,6 +143,8 @@ type UpdateTemplateRequest struct {
 	IdleTimeout *bool `json:"idle_timeout,omitempty"`
 	// Engine runs its sandboxes: "gvisor", or "qemu" for VMs.
 	Engine *string `json:"engine,omitempty"`
+	// Egress are the default outbound rules. Empty lists remove them.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // PushTemplateRequest is the body of POST /v1/templates/{id}/push.

@@ -49,6 +49,8 @@ type VM struct {
 	CreatedAt time.Time    `json:"created_at"`
 	// CreatedBy is the ID of the key that created it. It is empty for root on the server.
 	CreatedBy string `json:"created_by,omitempty"`
+	// Egress are its outbound rules.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // VMSnapshot is a snapshot of a VM's disk.
@@ -92,6 +94,8 @@ type CreateVMRequest struct {
 	UserData string `json:"user_data,omitempty"`
 	// Metadata accepts the keys cloister.dev/node-selector, node-affinity, tolerations and sticky-key, as for a sandbox.
 	Metadata map[string]string `json:"metadata,omitempty"`
+	// Egress are the outbound rules. The default is internet access.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // CreatedVM is a new VM. The server returns the password only once.
@@ -195,6 +199,9 @@ func vmPath(ref string) string { return "/v1/vms/" + url.PathEscape(ref) }
 func (c *Client) CreateVM(ctx context.Context, req CreateVMRequest) (CreatedVM, error) {
 	var out CreatedVM
 	_, err := c.call(ctx, http.MethodPost, "/v1/vms", req, &out)
+	if ignored := req.Egress.checkApplied(out.Egress); err == nil && ignored != nil {
+		return CreatedVM{}, errors.Join(ignored, c.DeleteVM(ctx, out.ID))
+	}
 	return out, err
 }
 

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"time"
@@ -34,6 +35,8 @@ type Workshop struct {
 	CreatedAt    time.Time     `json:"created_at"`
 	// CreatedBy is the ID of the key that created it. It is empty for root on the server.
 	CreatedBy string `json:"created_by,omitempty"`
+	// Egress are the outbound rules of each sandbox or VM.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // Participant has a seat in a workshop.
@@ -72,6 +75,8 @@ type CreateWorkshopRequest struct {
 	Instructions string `json:"instructions,omitempty"`
 	// People is the roster. Without one, anyone with the link can join.
 	People []RosterEntry `json:"people,omitempty"`
+	// Egress are the outbound rules of each sandbox or VM.
+	Egress *EgressLists `json:"egress,omitempty"`
 }
 
 // Invitation is a participant's personal link, or the workshop's shared link if ID is empty.
@@ -169,6 +174,9 @@ func (c *Client) GetWorkshop(ctx context.Context, ref string) (Workshop, error) 
 func (c *Client) CreateWorkshop(ctx context.Context, req CreateWorkshopRequest) (CreatedWorkshop, error) {
 	var out CreatedWorkshop
 	_, err := c.call(ctx, http.MethodPost, "/v1/workshops", req, &out)
+	if ignored := req.Egress.checkApplied(out.Egress); err == nil && ignored != nil {
+		return CreatedWorkshop{}, errors.Join(ignored, c.DeleteWorkshop(ctx, out.ID))
+	}
 	return out, err
 }
 

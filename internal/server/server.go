@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/ceiling"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
@@ -156,6 +157,7 @@ type Server struct {
 	Webhooks   *webhook.Manager
 	Secrets    *secrets.Manager
 	Injection  *injection.Manager
+	Ceilings   *ceiling.Manager
 	Watch      *watch.Hub
 	Routing    *routing.Router
 	Sandboxes  *sandboxes.Manager
@@ -228,7 +230,12 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.connectCallbacks()
-	return s, s.loadRestore(ctx, cfg.Dir)
+	return s, errors.Join(s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, cfg.Dir))
+}
+
+func (s *Server) loadCeilings(ctx context.Context, cfg *Config) (err error) {
+	s.Ceilings, err = ceiling.New(ctx, ceiling.Config{Cluster: s.Cluster, Records: cfg.documents("egress-ceilings"), Sandboxes: s.Sandboxes, VMs: s.VMs})
+	return err
 }
 
 // loadInjection reads the secrets of projects and the injections of sandboxes.
@@ -281,7 +288,7 @@ const pruneEvery = time.Minute
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,29 +19,24 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
-// egressFlags are the flags that set outbound rules.
+// egressFlags are the flags that set a sandbox's outbound rules and injected headers.
 type egressFlags struct {
-	allow, deny, headers []string
-	noInternet           bool
+	command.EgressFlags
+	headers []string
 }
 
 func (f *egressFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&f.noInternet, "no-internet", false, "block outbound connections, except to --allow-out")
-	c.Flags().StringSliceVar(&f.allow, "allow-out", nil, "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
-	c.Flags().StringSliceVar(&f.deny, "deny-out", nil, "deny these `DESTINATIONS`: addresses or ranges")
+	f.Add(c)
 	c.Flags().StringArrayVar(&f.headers, "inject", nil, "set a header in HTTPS requests to a host, as `HOST=NAME:VALUE`; the value can contain ${e2b.secrets.NAME} (repeatable)")
 }
 
 // rules returns the rules that the flags describe.
 func (f *egressFlags) rules() (client.EgressRules, error) {
-	r := client.EgressRules{Allow: f.allow, Deny: f.deny}
-	if f.noInternet && !slices.Contains(r.Deny, client.AllTraffic) {
-		r.Deny = append(r.Deny, client.AllTraffic)
+	lists, err := f.Lists()
+	if err != nil {
+		return client.EgressRules{}, err
 	}
-	if len(r.Allow) > 0 && len(r.Deny) == 0 {
-		return r, &command.UsageError{Err: errors.New("--allow-out alone restricts nothing: add --no-internet to block all other destinations")}
-	}
-	r.Headers = make(map[string]map[string]string)
+	r := client.EgressRules{Allow: lists.Allow, Deny: lists.Deny, Headers: make(map[string]map[string]string)}
 	for _, text := range f.headers {
 		host, header, _ := strings.Cut(text, "=")
 		name, value, ok := strings.Cut(header, ":")
@@ -59,10 +53,10 @@ func (f *egressFlags) rules() (client.EgressRules, error) {
 
 // apply adds the flags to a create request.
 func (f *egressFlags) apply(req *client.CreateSandboxRequest) (err error) {
-	if f.noInternet {
+	if f.NoInternet {
 		req.AllowInternet = new(bool)
 	}
-	if len(f.allow)+len(f.deny)+len(f.headers) > 0 {
+	if f.HasLists() || len(f.headers) > 0 {
 		req.Egress, err = f.rules()
 	}
 	return err
@@ -108,12 +102,7 @@ func (sc sandboxCommands) sandboxSetEgress() *cobra.Command {
 // egressRows prints a sandbox's outbound access.
 func egressRows(w io.Writer, s *client.Sandbox) {
 	command.Row(w, "internet", strconv.FormatBool(s.AllowInternet))
-	if len(s.Egress.Allow) > 0 {
-		command.Row(w, "allow out", strings.Join(s.Egress.Allow, ", "))
-	}
-	if len(s.Egress.Deny) > 0 {
-		command.Row(w, "deny out", strings.Join(s.Egress.Deny, ", "))
-	}
+	command.EgressRows(w, &client.EgressLists{Allow: s.Egress.Allow, Deny: s.Egress.Deny})
 	if len(s.Egress.InjectHosts) > 0 {
 		command.Row(w, "inject into", strings.Join(s.Egress.InjectHosts, ", "))
 	}

@@ -25,7 +25,7 @@ func (tc templateCommands) templateCommand() *cobra.Command {
 		Example: "  cloister template build . --name app\n" +
 			"  cloister sandbox create --template app",
 	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
-		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateEngine(), tc.templatePublic("publish", true),
+		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateEngine(), tc.templateSetEgress(), tc.templatePublic("publish", true),
 		tc.templatePublic("unpublish", false), tc.templateRemove())
 }
 
@@ -134,6 +134,7 @@ func templateDetail(w io.Writer, t client.Template) {
 	command.Row(w, "environment", command.Pairs(b.Guest.Env))
 	command.Row(w, "start command", command.OrDash(b.StartCommand))
 	command.Row(w, "ready command", command.OrDash(b.ReadyCommand))
+	command.EgressRows(w, t.Egress)
 	for _, tag := range slices.Sorted(maps.Keys(t.Tags)) {
 		command.Row(w, "tag "+tag, fmt.Sprintf("build %s, %s", t.Tags[tag].BuildID, command.Ago(t.Tags[tag].At)))
 	}

@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -102,6 +103,20 @@ func (tc templateCommands) templateEngine() *cobra.Command {
 			return tc.updateTemplate(c, args[0], client.UpdateTemplateRequest{Engine: &args[1]})
 		},
 	}
+}
+
+func (tc templateCommands) templateSetEgress() *cobra.Command {
+	return tc.SetEgress(&cobra.Command{
+		Use:               "set-egress NAME",
+		Short:             "Set a template's default outbound rules",
+		Long:              "Set a template's default outbound rules.\n\nThey apply to its later builds, and to new sandboxes that request no rules.",
+		Example:           "  cloister template set-egress app --no-internet --allow-out pypi.org,files.pythonhosted.org",
+		Args:              command.Exactly(1, "one template"),
+		ValidArgsFunction: tc.Complete(1, TemplateNames),
+	}, func(ctx context.Context, api *client.Client, name string, rules *client.EgressLists) (any, *client.EgressLists, error) {
+		t, err := api.UpdateTemplate(ctx, name, client.UpdateTemplateRequest{Egress: rules})
+		return t, t.Egress, err
+	})
 }
 
 // engineFlag adds the --engine flag.

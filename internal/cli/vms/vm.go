@@ -72,7 +72,7 @@ func (vc commands) create() *cobra.Command {
 	f.BoolVar(&req.NoPassword, "no-password", false, "set no password; allow only SSH keys")
 	f.StringVar(&first.userData, "user-data", "", "cloud-init user data `file`; takes precedence over the other flags")
 	f.StringArrayVar(&metadata, "metadata", nil, "placement metadata, as `KEY=VALUE`, as for sandboxes (repeatable)")
-	return c
+	return command.WithEgress(c, &req.Egress)
 }
 
 func (vc commands) list() *cobra.Command {
@@ -138,6 +138,7 @@ func (vc commands) show() *cobra.Command {
 				command.Row(w, "addresses", command.OrDash(clientconn.Printable(strings.Join(v.Addresses, ", "))))
 				command.Row(w, "autostart", strconv.FormatBool(v.AutoStart))
 				command.Row(w, "ports", map[bool]string{true: "closed", false: "open"}[v.ClosedPorts])
+				command.EgressRows(w, v.Egress)
 				if v.TrafficToken != "" {
 					command.Row(w, "traffic token", v.TrafficToken)
 				}
@@ -198,6 +199,19 @@ func (vc commands) ports() *cobra.Command {
 			return vc.update(c.Context(), args[0], client.UpdateVMRequest{ClosedPorts: &closed})
 		},
 	}
+}
+
+func (vc commands) setEgress() *cobra.Command {
+	return vc.SetEgress(&cobra.Command{
+		Use:               "set-egress NAME",
+		Short:             "Replace a VM's outbound rules",
+		Example:           "  cloister vm set-egress web --no-internet --allow-out deb.debian.org",
+		Args:              command.Exactly(1, "one VM"),
+		ValidArgsFunction: vc.Complete(1, vmNames),
+	}, func(ctx context.Context, api *client.Client, name string, rules *client.EgressLists) (any, *client.EgressLists, error) {
+		v, err := api.SetVMEgress(ctx, name, *rules)
+		return v, v.Egress, err
+	})
 }
 
 func (vc commands) update(ctx context.Context, name string, req client.UpdateVMRequest) error {

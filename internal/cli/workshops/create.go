@@ -63,7 +63,7 @@ func (wc commands) create() *cobra.Command {
 	f.StringVar(&from.grace, "grace", "", "time between the deadline and deletion, such as 2h or 7d (default 1d)")
 	f.StringVar(&from.roster, "roster", "", "CSV `file` with the columns name and mail, or - for standard input; each participant gets a personal link")
 	f.StringVar(&from.instructions, "instructions", "", "Markdown `file` to show to participants")
-	return c
+	return command.WithEgress(c, &req.Egress)
 }
 
 // read parses the flags and reads their files into the request.

@@ -85,6 +85,15 @@ func (r *EgressRules) Check() error {
 	return nil
 }
 
+// CheckStored applies the lower limit for the rules in the record of a template, a VM or a workshop. Errors: ErrInvalid.
+func (r *EgressRules) CheckStored() error {
+	const maxStoredBytes = 8 << 10
+	if r != nil && len(strings.Join(slices.Concat(r.Allow, r.Deny), ",")) > maxStoredBytes {
+		return errdefs.Invalidf("the outbound rules of a template, VM or workshop can have up to %d bytes", maxStoredBytes)
+	}
+	return nil
+}
+
 func (r *EgressRules) checkSize() error {
 	all, size := slices.Concat(r.Allow, r.Deny), 0
 	for _, entry := range all {
@@ -162,6 +171,14 @@ func (b *Sandbox) HasInternet() bool {
 		return !b.Egress.DeniesAll()
 	}
 	return b.AllowInternet
+}
+
+// OutboundRules returns the sandbox's access as rules, which are nil if it is unrestricted.
+func (b *Sandbox) OutboundRules() *EgressRules {
+	if b.Egress == nil && !b.AllowInternet {
+		return NoInternet()
+	}
+	return b.Egress
 }
 
 // ParseEgressRange parses an address or a range. As on E2B, the only valid range that starts at the unspecified address is AllTraffic.

@@ -41,6 +41,8 @@ type VM struct {
 	User string `json:"user,omitempty"`
 	// Ports configures how the proxy reaches its ports. It is nil for VMs of earlier versions, whose ports stay closed.
 	Ports *Ports `json:"ports,omitempty"`
+	// Egress are its outbound rules; nil for internet access.
+	Egress *EgressRules `json:"egress,omitempty"`
 	// Member is its permanent network membership; the zero value for none.
 	Member VMMember `json:"member,omitzero"`
 	// Credentials are the valid credentials and some expired ones. They are never sent to nodes.

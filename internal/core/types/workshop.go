@@ -24,6 +24,8 @@ type Workshop struct {
 	Image    string `json:"image,omitempty"`
 	// Size is the resources of each participant's sandbox or VM.
 	Size Resources `json:"size"`
+	// Egress are the outbound rules of each sandbox or VM; nil for the default.
+	Egress *EgressRules `json:"egress,omitempty"`
 	// Places is the number of seats.
 	Places int `json:"places"`
 	// Sandboxes and VMs stop at Deadline and are deleted Grace later.

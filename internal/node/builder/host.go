@@ -40,6 +40,8 @@ type SandboxSpec struct {
 	Size     types.Resources
 	Guest    types.GuestSettings
 	Engine   types.Engine
+	// Egress is nil for internet access.
+	Egress *types.EgressRules
 	// Waiting is called once if the node has to wait for capacity.
 	Waiting func(why error)
 }

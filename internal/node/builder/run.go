@@ -224,7 +224,7 @@ func (r *run) openSandbox(ctx context.Context, layers []string, engine types.Eng
 		return err
 	}
 	r.sandbox, err = r.host.Open(ctx, SandboxSpec{
-		Build: r.bd.id, Template: r.bd.template, Image: im.Digest, Size: r.spec.size, Guest: r.guest, Engine: engine,
+		Build: r.bd.id, Template: r.bd.template, Image: im.Digest, Size: r.spec.size, Guest: r.guest, Engine: engine, Egress: r.spec.egress,
 		Waiting: func(why error) { r.bd.info("", fmt.Sprintf("waiting for capacity: %v", why)) },
 	})
 	if err != nil {

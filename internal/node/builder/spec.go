@@ -38,6 +38,7 @@ type buildSpec struct {
 	size       types.Resources
 	unsized    bool // the request did not specify a size
 	force      bool
+	egress     *types.EgressRules
 	tools      bool     // install missing tools
 	held       []string // pinned digests
 }
@@ -66,7 +67,7 @@ func fromWireBuild(req *agentv1.BuildRequest) (*buildSpec, error) {
 		image:    image.Request{Sources: req.GetSources(), Username: req.GetRegistryUsername(), Password: req.GetRegistryPassword(), Restrictions: askerOf(req.GetAskedBy())},
 		base:     req.GetBaseImageDigest(), config: req.GetBaseConfig(), guest: wire.GuestFromWire(req.GetBaseGuest()), start: req.GetStartCommand(), ready: req.GetReadyCommand(),
 		size: wire.ResourcesFromWire(req.GetResources()), unsized: req.GetDefaultResources(), force: req.GetForce(), runEnv: req.GetRunEnv(), cache: req.GetCache(), tools: req.GetInstallTools(),
-		engine: types.Engine(req.GetEngine()),
+		engine: types.Engine(req.GetEngine()), egress: wire.EgressFromWire(req.GetEgress()),
 	}
 	if req.GetStartGuest() != nil {
 		g := wire.GuestFromWire(req.GetStartGuest())

@@ -60,11 +60,12 @@ func (m *instance) applyDefinition(ctx context.Context, vm *types.VM) error {
 			return err
 		}
 	}
-	if err := m.rename(ctx, vm.Name); err != nil {
+	if err := m.applyNetwork(ctx, vm); err != nil {
 		return err
 	}
 	return m.update(func(r *record) {
 		r.Name, r.AutoStart, r.CPUs, r.MemoryBytes, r.DiskBytes = vm.Name, vm.AutoStart, vm.CPUs, vm.MemoryBytes, vm.DiskBytes
+		r.Egress = vm.Egress
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +35,8 @@ const testTimeout = 2 * time.Minute
 
 // host is the environment of a VM manager, which a test may reopen.
 type host struct {
+	policy atomic.Pointer[guestnet.Policy] // the latest of any VM
+
 	dir string
 
 	mu           sync.Mutex
@@ -112,7 +115,8 @@ func (h *host) diskBytes(t *testing.T, id types.VMID) int64 {
 }
 
 // Acquire implements networks. VMs have no network in these tests.
-func (h *host) Acquire(_ context.Context, id types.SandboxID, _ guestnet.Policy) (guestnet.Attachment, error) {
+func (h *host) Acquire(_ context.Context, id types.SandboxID, p guestnet.Policy) (guestnet.Attachment, error) {
+	h.policy.Store(&p)
 	return guestnet.Attachment{SandboxID: id}, nil
 }
 
@@ -120,7 +124,10 @@ func (h *host) Acquire(_ context.Context, id types.SandboxID, _ guestnet.Policy)
 func (h *host) Adopt(context.Context, guestnet.Attachment, guestnet.Policy) error { return nil }
 
 // SetPolicy implements networks.
-func (*host) SetPolicy(context.Context, types.SandboxID, guestnet.Policy) error { return nil }
+func (h *host) SetPolicy(_ context.Context, _ types.SandboxID, p guestnet.Policy) error {
+	h.policy.Store(&p)
+	return nil
+}
 
 func (h *host) Release(context.Context, types.SandboxID) error { return nil }
 

@@ -2,6 +2,7 @@ package vmm
 
 import (
 	"context"
+	"errors"
 	"os"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -17,7 +18,7 @@ func (r *record) inNetwork() bool { return r.Member.Address != "" }
 // policy returns the VM's network policy.
 func (r *record) policy() guestnet.Policy {
 	member, _ := r.Membership()
-	return guestnet.Policy{AllowInternet: true, Member: member}
+	return guestnet.Policy{AllowInternet: r.Egress == nil, Rules: r.Egress, Member: member}
 }
 
 // netdev returns the backend of the VM's network card. The tap device's descriptor follows the two sockets.
@@ -33,12 +34,22 @@ func (m *instance) openTap(at *guestnet.Attachment) (tap *os.File, err error) {
 	return tap, err
 }
 
-// rename updates a running VM's name in this node's DNS. The caller holds opLock.
-func (m *instance) rename(ctx context.Context, name string) error {
+// applyNetwork updates a running VM's outbound rules, and its name in this node's DNS. The caller holds opLock.
+func (m *instance) applyNetwork(ctx context.Context, vm *types.VM) error {
 	rec, r := m.current()
-	if r == nil || !rec.inNetwork() || rec.Name == name {
+	if r == nil || (!rec.inNetwork() || rec.Name == vm.Name) && rec.Egress == nil && vm.Egress == nil {
 		return nil
 	}
-	rec.Name = name
-	return m.cfg.Networks.SetPolicy(ctx, types.SandboxID(m.id), rec.policy())
+	before := rec.policy()
+	rec.Name, rec.Egress = vm.Name, vm.Egress
+	if err := m.cfg.Networks.SetPolicy(ctx, types.SandboxID(m.id), rec.policy()); err != nil {
+		return errors.Join(err, m.cfg.Networks.SetPolicy(ctx, types.SandboxID(m.id), before))
+	}
+	return nil
+}
+
+// Has reports whether the VM is on this node.
+func (ms *Manager) Has(id types.VMID) bool {
+	_, err := ms.find(id)
+	return err == nil
 }

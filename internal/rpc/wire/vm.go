@@ -11,6 +11,7 @@ func VMToWire(v *types.VM) *vmv1.Machine {
 		Id: string(v.ID), Name: v.Name, Project: string(v.Project), Image: v.Image, ImageName: v.ImageName, Format: string(v.Format),
 		Cpus: int32(v.CPUs), MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, //nolint:gosec // validated when the VM was requested
 		CreatedAt: TimeToWire(v.CreatedAt), CreatedBy: v.CreatedBy, User: v.User, Network: v.Member.Network, NetworkAddress: v.Member.Address,
+		Egress: EgressToWire(v.Egress),
 	}
 }
 
@@ -20,7 +21,7 @@ func VMFromWire(node types.NodeID, w *vmv1.Machine) types.VM {
 		ID: types.VMID(w.GetId()), Name: w.GetName(), Project: types.Project(w.GetProject()), Node: node, Image: w.GetImage(), ImageName: w.GetImageName(),
 		Format: types.DiskFormat(w.GetFormat()), CPUs: int(w.GetCpus()), MemoryBytes: w.GetMemoryBytes(), DiskBytes: w.GetDiskBytes(), AutoStart: w.GetAutoStart(),
 		CreatedAt: TimeFromWire(w.GetCreatedAt()), CreatedBy: w.GetCreatedBy(), User: w.GetUser(),
-		Member: types.VMMember{Network: w.GetNetwork(), Address: w.GetNetworkAddress()},
+		Member: types.VMMember{Network: w.GetNetwork(), Address: w.GetNetworkAddress()}, Egress: EgressFromWire(w.GetEgress()),
 	}
 }
 

@@ -90,6 +90,7 @@ var bodies = map[string]string{
 	"POST /v1/sandboxes/{id}/fork":           `{"count":1}`,
 	"PATCH /sandboxes/{id}":                  `{"metadata":{"a":"b"}}`,
 	"PATCH /v1/sandboxes/{id}":               `{"metadata":{"a":"b"}}`,
+	"PATCH /v1/sandboxes/{id}/egress":        `{}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{}`,
 	"PUT /sandboxes/{id}/network":            `{}`,
 }

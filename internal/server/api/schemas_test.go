@@ -22,6 +22,8 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.Caller]():                    "Caller",
 	reflect.TypeFor[client.Certificate]():               "Certificate",
 	reflect.TypeFor[client.Certificates]():              "Certificates",
+	reflect.TypeFor[client.EgressLists]():               "EgressLists",
+	reflect.TypeFor[client.EgressCeiling]():             "EgressCeiling",
 	reflect.TypeFor[client.UpdateSandboxRequest]():      "SandboxChange",
 	reflect.TypeFor[client.Secret]():                    "Secret",
 	reflect.TypeFor[client.CreateSecretRequest]():       "CreateSecret",

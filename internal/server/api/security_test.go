@@ -84,7 +84,7 @@ var effects = map[effect][]string{
 		"DELETE /v1/keys/{id}", "PATCH /api-keys/{id}", "DELETE /api-keys/{id}", "DELETE /v1/own/keys/{id}", "DELETE /access-tokens/{id}",
 		"PUT /v1/users/{name}/role", "PUT /v1/users/{name}/grants/{grant}", "DELETE /v1/users/{name}/grants/{grant}",
 		"PATCH /v1/webhooks/{id}", "DELETE /v1/webhooks/{id}", "POST /v1/webhooks/{id}/test", "POST /v1/webhooks/{id}/deliveries/{delivery}",
-		"PATCH /sandboxes/{id}", "PATCH /v1/sandboxes/{id}", "PATCH /events/webhooks/{id}", "DELETE /events/webhooks/{id}",
+		"PATCH /sandboxes/{id}", "PATCH /v1/sandboxes/{id}", "PATCH /v1/sandboxes/{id}/egress", "PUT /v1/vms/{id}/egress", "PATCH /events/webhooks/{id}", "DELETE /events/webhooks/{id}",
 		"POST /v1/password", "PUT /v1/own/password", "POST /v1/second-factor", "PUT /v1/second-factor", "POST /v1/second-factor/remove",
 		"POST /v1/provider/login", "DELETE /v1/sessions/{id}", "POST /e2b/revoke",
 	},
@@ -187,6 +187,8 @@ var examples = map[string]string{
 	"POST /events/webhooks":                  `{"name":"NEW","url":"RECEIVER","events":[],"signatureSecret":"s"}`,
 	"PATCH /sandboxes/{id}":                  `{"metadata":{"a":"NEW"}}`,
 	"PATCH /v1/sandboxes/{id}":               `{"metadata":{"a":"NEW"}}`,
+	"PATCH /v1/sandboxes/{id}/egress":        `{"deny":["192.0.2.7"]}`,
+	"PUT /v1/vms/{id}/egress":                `{"deny":["192.0.2.7"]}`,
 	"POST /v1/webhooks":                      `{"url":"RECEIVER"}`,
 	"PATCH /v1/webhooks/{id}":                `{"enabled":false}`,
 }

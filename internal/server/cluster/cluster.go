@@ -65,6 +65,8 @@ type Cluster struct {
 	Routes *RouteLog
 	// Quotas tracks the quotas and usage of projects and users.
 	Quotas *quota.Tracker
+	// Ceilings has the outbound ceilings of projects.
+	Ceilings Ceilings
 	// CPUTime counts the CPU time that each project's sandboxes use.
 	CPUTime *cputime.Counter
 

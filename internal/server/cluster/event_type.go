@@ -122,6 +122,7 @@ func memberEvents() []EventType {
 		{"user_factor_changed", "a user's second factor was added or removed"},
 		{"user_quota", "a user's quota was changed"},
 		{"project_created", "a project was created"},
+		{"project_ceiling", "a project's outbound ceiling was changed"},
 		{"project_quota", "a project's quota was changed"},
 		{"project_deleted", "a project was deleted"},
 		{"audit_failing", "audit records cannot be written and are buffered in memory; the message has the reason"},

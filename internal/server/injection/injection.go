@@ -136,6 +136,11 @@ func (m *Manager) Bind(ctx context.Context, box *types.Sandbox, msg *agentv1.Cre
 	return nil
 }
 
+// Lock excludes other changes of a sandbox's rules until release is called.
+func (m *Manager) Lock(ctx context.Context, id types.SandboxID) (release func(), err error) {
+	return m.locks.Acquire(ctx, id)
+}
+
 // Replace replaces a sandbox's injection. It calls set, which must give the node the rules and index its response. Errors: those of
 // Prepare and set; ErrExhausted, with CodeQuota.
 func (m *Manager) Replace(ctx context.Context, id types.SandboxID, rules *types.EgressRules, in types.Injection, set func(*types.EgressRules) error) error {

@@ -83,11 +83,13 @@ type Project struct {
 	// Quota holds the project's limits, and Use its current usage.
 	Quota types.Quota
 	Use   types.QuotaUse
+	// Ceiling is nil if the project has no outbound ceiling.
+	Ceiling *types.EgressCeiling
 }
 
 // withUsage adds the counts, the quota and the current usage to a project record.
 func (ps *Manager) withUsage(r types.ProjectRecord, h Counts) Project {
-	out := Project{ProjectRecord: r, Counts: h}
+	out := Project{ProjectRecord: r, Counts: h, Ceiling: ps.cluster.Ceilings.Of(r.Name)}
 	out.Quota, out.Use = ps.cluster.Quotas.Of(r.Name)
 	return out
 }

@@ -140,7 +140,10 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		return createSpec{}, err
 	}
 	resolved := *req // the idempotency key covers the original
-	resolved.Egress = inject.Apply(req.Egress, req.AllowInternet)
+	if resolved.Egress, err = c.initialRules(ctx, req, &template); err != nil {
+		return createSpec{}, err
+	}
+	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(template, build, resolved)
 	if err != nil {
 		return createSpec{}, err

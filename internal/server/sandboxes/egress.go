@@ -1,9 +1,11 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -15,16 +17,87 @@ import (
 )
 
 // SetEgress replaces a running sandbox's outbound rules and its injection, and returns once its node enforces them. nil gives the sandbox
-// internet access. Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+// internet access, up to its project's ceiling.
+// Errors: ErrInvalid, ErrDenied beyond the ceiling, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
 func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules, in types.Injection) (box types.Sandbox, err error) {
 	if err := rules.Check(); err != nil {
 		return types.Sandbox{}, err
+	}
+	if box, err = c.cluster.Live(ctx, id); err != nil {
+		return box, err
+	}
+	if rules, err = c.cluster.Ceilings.Of(box.Project).Admit(rules, in.Proxy.Address != ""); err != nil {
+		return box, err
 	}
 	err = c.injection.Replace(ctx, id, rules, in, func(rules *types.EgressRules) (err error) {
 		box, err = c.sendEgress(ctx, id, rules)
 		return err
 	})
 	return box, err
+}
+
+// initialRules returns the rules of a new sandbox: those of the request or else of the template, within the project's ceiling.
+func (c *Manager) initialRules(ctx context.Context, req *CreateRequest, t *types.Template) (*types.EgressRules, error) {
+	limit := c.cluster.Ceilings.Of(types.ScopeOf(ctx).Project())
+	rules, err := limit.Admit(req.Egress, req.Injection.Proxy.Address != "")
+	switch {
+	case req.Egress != nil:
+	case req.AllowInternet:
+		rules = limit.Narrow(t.Egress)
+	default:
+		rules = nil
+	}
+	return rules, err
+}
+
+// ApplyCeiling narrows the rules of a running sandbox to its project's ceiling. Errors: those of SetEgress.
+func (c *Manager) ApplyCeiling(ctx context.Context, id types.SandboxID) error {
+	if box, _ := c.cluster.Index.Get(id); box.State != types.StateRunning || !c.exceedsCeiling(&box) {
+		return nil
+	}
+	_, err := c.amendEgress(ctx, id, func(limit *types.EgressCeiling, rules *types.EgressRules) (*types.EgressRules, error) {
+		return limit.Narrow(rules), nil
+	})
+	return err
+}
+
+func (c *Manager) exceedsCeiling(box *types.Sandbox) bool {
+	rules := box.OutboundRules()
+	return c.cluster.Ceilings.Of(box.Project).Narrow(rules) != rules
+}
+
+// AddEgress adds entries to a running sandbox's rules, and retains its injection. Errors: those of SetEgress.
+func (c *Manager) AddEgress(ctx context.Context, id types.SandboxID, allow, deny []string) (types.Sandbox, error) {
+	return c.amendEgress(ctx, id, func(limit *types.EgressCeiling, old *types.EgressRules) (*types.EgressRules, error) {
+		rules := *cmp.Or(old, &types.EgressRules{})
+		rules.Allow, rules.Deny = union(rules.Allow, allow), union(rules.Deny, deny)
+		if err := rules.Check(); err != nil {
+			return nil, err
+		}
+		return limit.Admit(&rules, rules.Proxied)
+	})
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+// amendEgress derives a sandbox's new rules from its current ones. change must not alter their injection.
+func (c *Manager) amendEgress(ctx context.Context, id types.SandboxID, change func(*types.EgressCeiling, *types.EgressRules) (*types.EgressRules, error)) (types.Sandbox, error) {
+	release, err := c.injection.Lock(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	defer release()
+	box, err := c.cluster.Live(ctx, id)
+	if err != nil {
+		return box, err
+	}
+	rules, err := change(c.cluster.Ceilings.Of(box.Project), box.OutboundRules())
+	if err != nil {
+		return box, err
+	}
+	return c.sendEgress(ctx, id, rules)
 }
 
 // InjectionOf returns a sandbox's injection, without the proxy's password and CA certificate.

@@ -77,6 +77,9 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	inject := c.injection.SpecOf(&h.Sandbox)
+	if c.exceedsCeiling(&h.Sandbox) {
+		return nil, errdefs.Conflictf("sandbox %s cannot be forked until its node has applied the project's outbound ceiling", id)
+	}
 	volumes, err := c.volumes.ReserveMounts(h.Sandbox.Volumes)
 	if err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)

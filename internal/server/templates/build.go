@@ -249,6 +249,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 	}
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
 	next.message.Cache, next.message.Engine = string(t.Project), string(t.Engine)
+	next.message.Egress = wire.EgressToWire(c.cluster.Ceilings.Of(t.Project).Narrow(t.Egress))
 	if r.FromTemplate != "" {
 		base, err := c.baseOf(ctx, t, id, r.FromTemplate)
 		if err != nil {

@@ -49,6 +49,9 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 // nodeFor chooses the node for a build.
 func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (types.NodeID, error) {
 	ask := scheduler.Request{Image: msg.GetBaseImageDigest(), Engine: types.Engine(msg.GetEngine()).NodeCapability()}
+	if msg.GetEgress() != nil { // an older node would ignore them
+		ask.MadeOn = &types.Compatibility{NeedsFilter: true}
+	}
 	decision := bd.cluster.Nodes.Place(ask, time.Now())
 	if len(decision.Candidates) == 0 && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
 		ask.Engine = ""

@@ -1,11 +1,13 @@
 package templates
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
 	"time"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -26,6 +28,8 @@ type TemplateChange struct {
 	IdleTimeout *bool
 	// Engine runs its sandboxes. Empty means the default engine.
 	Engine *string
+	// Egress are its default outbound rules. Empty lists remove them.
+	Egress *client.EgressLists
 }
 
 // The values of a template's placement.
@@ -43,7 +47,7 @@ func (c *Manager) ChangeTemplate(ctx context.Context, ref string, change Templat
 // ChangeTemplateAs changes a template atomically, for a caller with the given role in the cluster. Errors: ErrNotFound, ErrInvalid.
 func (c *Manager) ChangeTemplateAs(ctx context.Context, ref string, change TemplateChange, by types.KeyRole) (types.Template, error) {
 	if change == (TemplateChange{}) {
-		return types.Template{}, errdefs.Invalidf("no change specified: set at least one of public, placement, node_selector, node_affinity, tolerations, idle_timeout and engine")
+		return types.Template{}, errdefs.Invalidf("no change specified: set at least one of public, placement, node_selector, node_affinity, tolerations, idle_timeout, engine and egress")
 	}
 	t, _, err := c.Resolve(ctx, ref)
 	if err != nil {
@@ -71,6 +75,13 @@ func (h *TemplateChange) apply(t *types.Template, by types.KeyRole, now time.Tim
 			return err
 		}
 		next.Engine = engine
+	}
+	if h.Egress != nil {
+		rules, err := types.NewEgressRules(h.Egress.Allow, h.Egress.Deny, true)
+		if err = cmp.Or(err, rules.CheckStored()); err != nil {
+			return err
+		}
+		next.Egress = rules
 	}
 	if admin := by.Covers(types.KeyAdmin); h.Public != nil && (*h.Public != t.Public || admin) {
 		next.Public, next.PublicByID = *h.Public, *h.Public && t.Project != "" && !admin

@@ -52,6 +52,8 @@ type Request struct {
 	Placement string
 	// Ports controls external access to the VM's ports.
 	Ports types.Ports
+	// Egress are the outbound rules; nil for internet access, up to the project's ceiling.
+	Egress *types.EgressRules
 	// Metadata may contain scheduling constraints and a network, under the same keys as for a sandbox.
 	Metadata map[string]string
 	// Reserve names a reservation in the project's quota.
@@ -107,11 +109,13 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 		CPUs: cmp.Or(req.CPUs, defaultCPUs), MemoryBytes: cmp.Or(req.MemoryBytes, defaultMemory), DiskBytes: cmp.Or(req.DiskBytes, max(defaultDisk, image.DiskBytes)),
 		AutoStart: req.AutoStart, CreatedAt: time.Now().UTC(), CreatedBy: req.By, User: req.First.User, Ports: &req.Ports,
 	}
-	return v, checkSize(&v, &image)
+	v.Egress, err = vs.cluster.Ceilings.Of(v.Project).Admit(req.Egress, false)
+	return v, cmp.Or(err, checkSize(&v, &image))
 }
 
 // provision stores the record of a new VM and creates the VM on the best node.
 func (vs *Manager) provision(ctx context.Context, v *types.VM, req *Request) error {
+	v.Egress = vs.cluster.Ceilings.Of(v.Project).Narrow(v.Egress) // a duplicate has the rules of its source
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
 	if err := errors.Join(vs.constrain(&ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v)); err != nil {
 		return err

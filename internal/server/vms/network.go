@@ -49,8 +49,11 @@ func (vs *Manager) addresses() map[string]bool {
 	return used
 }
 
-// needNetworks restricts a VM that is in a network to nodes with LabelNetworks.
+// needNetworks restricts a VM that is in a network to nodes with LabelNetworks, and one with outbound rules to nodes that enforce them.
 func needNetworks(ask *scheduler.Request, v *types.VM) error {
+	if v.Egress != nil {
+		ask.MadeOn = &types.Compatibility{NeedsFilter: true}
+	}
 	if v.Member.Network == "" {
 		return nil
 	}

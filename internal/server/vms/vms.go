@@ -54,6 +54,7 @@ type Config struct {
 
 // Manager manages the virtual machines of a cluster. It is safe for concurrent use.
 type Manager struct {
+	updates *cluster.Locks
 	*credentials
 
 	cluster *cluster.Cluster
@@ -77,7 +78,7 @@ type Manager struct {
 func New(cl *cluster.Cluster, images *vmimages.Manager, cfg Config) *Manager {
 	vs := &Manager{
 		cluster: cl, images: images, cfg: cfg, nodes: make(map[types.NodeID]*node), polls: make(map[types.NodeID]*poll),
-		creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool),
+		updates: cluster.NewLocks(), creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool),
 		client: &nodeClient{cluster: cl, images: images, service: cfg.Service, reach: cfg.HTTPClient},
 	}
 	vs.credentials = &credentials{vms: vs, records: cfg.Records, keySecret: cfg.KeySecret, sshAddress: cfg.SSHAddress}
@@ -227,10 +228,11 @@ func set[T any](to, from *T) {
 
 // Update changes a VM's record and sends it to the node. Errors: ErrNotFound, ErrInvalid, ErrConflict if the name is taken, ErrExhausted.
 func (vs *Manager) Update(ctx context.Context, ref string, c Change) (VM, error) {
-	v, err := vs.findNotMoving(ctx, ref)
+	v, release, err := vs.lock(ctx, ref)
 	if err != nil {
 		return VM{}, err
 	}
+	defer release()
 	if c.Name != nil {
 		if err := types.CheckVMName(*c.Name); err != nil {
 			return VM{}, err

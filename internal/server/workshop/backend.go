@@ -65,7 +65,7 @@ func (b sandboxBackend) create(ctx context.Context, w *types.Workshop, p *types.
 		p.Machine = string(left.Sandboxes[0].ID)
 		return nil
 	}
-	box, err := b.Create(ctx, sandboxes.CreateRequest{Template: w.Template, Metadata: about, Timeout: wire.Never, Secure: true, AllowInternet: true, Reserve: w.ID})
+	box, err := b.Create(ctx, sandboxes.CreateRequest{Template: w.Template, Metadata: about, Timeout: wire.Never, Secure: true, AllowInternet: true, Egress: w.Egress, Reserve: w.ID})
 	p.Machine = string(box.ID)
 	return err
 }
@@ -114,7 +114,7 @@ const UserName = "user"
 // vmRequest returns the part of the create request that all VMs of a workshop share.
 func vmRequest(w *types.Workshop) *vms.Request {
 	return &vms.Request{
-		Image: w.Image, CPUs: int(w.Size.MilliCPU / 1000), MemoryBytes: w.Size.MemoryBytes, DiskBytes: w.Size.DiskBytes, AutoStart: true, Reserve: w.ID,
+		Image: w.Image, CPUs: int(w.Size.MilliCPU / 1000), MemoryBytes: w.Size.MemoryBytes, DiskBytes: w.Size.DiskBytes, AutoStart: true, Reserve: w.ID, Egress: w.Egress,
 	}
 }
 

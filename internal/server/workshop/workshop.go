@@ -97,6 +97,8 @@ type Request struct {
 	// Grace is how long after the deadline machines are deleted.
 	Grace        time.Duration
 	Instructions string
+	// Egress are the outbound rules of each sandbox or VM, or nil.
+	Egress *types.EgressRules
 	// People restricts the workshop to these participants. If it is empty, anyone with the shared link can join.
 	People []Person
 	By     string
@@ -137,8 +139,11 @@ func (ws *Manager) Create(ctx context.Context, req *Request) (Created, error) {
 	}
 	m := Created{Workshop: types.Workshop{
 		ID: types.NewWorkshopID(), Name: req.Name, Project: types.ScopeOf(ctx).Project(), Template: req.Template, Image: req.Image, Places: cmp.Or(req.Places, len(req.People)),
-		Size: req.Size, Deadline: req.Deadline.UTC(), Grace: req.Grace, Instructions: req.Instructions, CreatedAt: time.Now().UTC(), CreatedBy: req.By, Owner: types.UserOf(ctx),
+		Size: req.Size, Egress: req.Egress, Deadline: req.Deadline.UTC(), Grace: req.Grace, Instructions: req.Instructions, CreatedAt: time.Now().UTC(), CreatedBy: req.By, Owner: types.UserOf(ctx),
 	}}
+	if _, err := ws.cluster.Ceilings.Of(m.Project).Admit(req.Egress, false); err != nil {
+		return Created{}, err
+	}
 	if err := ws.measure(ctx, &m.Workshop); err != nil {
 		return Created{}, err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -175,4 +177,32 @@ func egressCommands(t *testing.T, f *fixture) {
 	})
 	cli(t.Context(), "set-egress", s.ID, "--clear")
 	s.wantReach(t, []string{"first.test", namedAddr}, nil)
+}
+
+// egressDefaults sets a project's ceiling and a template's rules with the CLI, and checks them in sandboxes and builds.
+func egressDefaults(t *testing.T, f *fixture) {
+	t.Helper()
+	cli := func(line string) {
+		if out, code := f.cluster.Server.CLI(t.Context(), strings.Fields("--project "+project+" "+line)...); code != 0 {
+			t.Fatalf("%s: exit code %d, %s", line, code, out)
+		}
+	}
+	build := func(allowed, denied string) {
+		dir, label := t.TempDir(), f.newName()+"-x."
+		must(t, os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte("FROM base\nRUN /bin/probe http://"+label+denied+" http://"+label+allowed+"\n"), 0o600))
+		cli("template build --name ruled --from-template base --bare " + dir)
+		if !f.internet.has(label+allowed+"/") || f.internet.has(label+denied) {
+			t.Errorf("the build must reach %s, and not %s", allowed, denied)
+		}
+	}
+	s := f.start(t, baseRequest())
+	cli("project set-egress " + project + " --no-internet --allow-out *.first.test,*.second.test")
+	defer cli("project set-egress " + project + " --clear")
+	s.wantReach(t, []string{"first.test"}, []string{"third.test", namedAddr})
+	build("first.test", "third.test")
+	cli("template set-egress ruled --no-internet --allow-out *.second.test,*.third.test")
+	build("second.test", "first.test")
+	r := baseRequest()
+	r.TemplateID = "ruled"
+	f.start(t, r).wantReach(t, []string{"second.test"}, []string{"first.test", "third.test"})
 }

@@ -49,6 +49,7 @@ type feature struct {
 func TestMatrix(t *testing.T) {
 	f := newFixture(t)
 	t.Run("egress commands", func(t *testing.T) { egressCommands(t, f) })
+	t.Run("egress defaults", func(t *testing.T) { egressDefaults(t, f) })
 	for _, op := range operations() {
 		t.Run(op.name, func(t *testing.T) {
 			t.Run("done", func(t *testing.T) {

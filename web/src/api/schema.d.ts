@@ -666,6 +666,24 @@ export interface paths {
         patch: operations["updateProject"];
         trace?: never;
     };
+    "/v1/projects/{name}/egress": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /** Set a project's outbound ceiling, and apply it to its sandboxes and VMs. */
+        put: operations["setEgressCeiling"];
+        post?: never;
+        /** Remove a project's outbound ceiling. Sandboxes and VMs retain their rules. */
+        delete: operations["removeEgressCeiling"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/provider": {
         parameters: {
             query?: never;
@@ -869,7 +887,8 @@ export interface paths {
         delete?: never;
         options?: never;
         head?: never;
-        patch?: never;
+        /** Add to a running sandbox's outbound rules. Its injected headers and proxy stay. */
+        patch: operations["addEgress"];
         trace?: never;
     };
     "/v1/sandboxes/{id}/egress/log": {
@@ -1977,6 +1996,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/vms/{id}/egress": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /** Replace a VM's outbound rules. */
+        put: operations["setVMEgress"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/vms/{id}/move": {
         parameters: {
             query?: never;
@@ -3077,6 +3113,8 @@ export interface components {
              * @description Default: 10 GiB, or more if the image needs it.
              */
             disk_bytes?: number;
+            /** @description The outbound rules. The default is internet access. */
+            egress?: components["schemas"]["EgressLists"];
             image: string;
             /**
              * Format: int64
@@ -3162,6 +3200,8 @@ export interface components {
             deadline: string;
             /** Format: int64 */
             disk_bytes?: number;
+            /** @description The outbound rules of each sandbox or VM. */
+            egress?: components["schemas"]["EgressLists"];
             /**
              * Format: int64
              * @description Time from the deadline until the sandboxes or VMs are deleted. Default: one day.
@@ -3353,6 +3393,11 @@ export interface components {
              */
             placement?: "spread" | "binpack" | "round_robin" | "sticky";
         };
+        /** @description All that a project's sandboxes, builds and VMs may reach. */
+        EgressCeiling: {
+            /** @description Addresses, ranges and host names. An empty list allows nothing. */
+            allow?: string[];
+        };
         /** @description A decision on a sandbox's connection or DNS query, or the end of a connection. */
         EgressEntry: {
             address?: string;
@@ -3383,6 +3428,11 @@ export interface components {
             time: string;
             /** @enum {string} */
             verdict: "allowed" | "denied";
+        };
+        /** @description The lists allow and deny of EgressRules. */
+        EgressLists: {
+            allow?: string[];
+            deny?: string[];
         };
         /** @description A SOCKS5 proxy. */
         EgressProxy: {
@@ -3814,6 +3864,7 @@ export interface components {
             /** @description ID of the key that created it. Absent for root on the server. */
             created_by?: string;
             description?: string;
+            egress_ceiling?: components["schemas"]["EgressCeiling"];
             images: number;
             keys: number;
             name: string;
@@ -4411,6 +4462,8 @@ export interface components {
             builds: components["schemas"]["TemplateBuild"][];
             /** Format: date-time */
             created_at: string;
+            /** @description The outbound rules of its builds, and of its sandboxes that request none. */
+            egress?: components["schemas"]["EgressLists"];
             /**
              * @description The engine that runs its sandboxes. Default: gvisor. With qemu, each runs in a Linux VM.
              * @enum {string}
@@ -4549,6 +4602,8 @@ export interface components {
         };
         /** @description Changes to a template. Omitted fields are unchanged. */
         UpdateTemplate: {
+            /** @description The default outbound rules. Empty lists remove them. */
+            egress?: components["schemas"]["EgressLists"];
             /**
              * @description The engine that runs its sandboxes. With qemu, each runs in a Linux VM.
              * @enum {string}
@@ -4707,6 +4762,8 @@ export interface components {
             created_by?: string;
             /** Format: int64 */
             disk_bytes: number;
+            /** @description Its outbound rules. */
+            egress?: components["schemas"]["EgressLists"];
             id: string;
             /** @description The image that its disk was created from. */
             image: string;
@@ -4858,6 +4915,8 @@ export interface components {
              * @description When they are deleted.
              */
             delete_at: string;
+            /** @description The outbound rules of each sandbox or VM. */
+            egress?: components["schemas"]["EgressLists"];
             id: string;
             /** @description The image of its VMs. */
             image?: string;
@@ -6446,6 +6505,60 @@ export interface operations {
             404: components["responses"]["NotFound"];
         };
     };
+    setEgressCeiling: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Project name. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["EgressCeiling"];
+            };
+        };
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    removeEgressCeiling: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Project name. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
     getProvider: {
         parameters: {
             query?: never;
@@ -6862,6 +6975,43 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": components["schemas"]["EgressRules"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    addEgress: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["EgressLists"];
             };
         };
         responses: {
@@ -9307,6 +9457,43 @@ export interface operations {
         responses: {
             /** @description Created */
             201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["VM"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    setVMEgress: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description VM name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["EgressLists"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
                 headers: {
                     [name: string]: unknown;
                 };

@@ -251,6 +251,7 @@ CreateVM:
   placement:
     description: "How to choose the node. spread picks the least loaded one. sticky keeps VMs with the same cloister.dev/sticky-key, or else of the same project, together. Default: the scheduler's strategy."
     enum: [spread, binpack, round_robin, sticky]
+  egress: The outbound rules. The default is internet access.
 
 CreateVMCredential:
   _: A request to create a VM credential.
@@ -290,6 +291,7 @@ CreateWorkshop:
   grace_seconds: "Time from the deadline until the sandboxes or VMs are deleted. Default: one day."
   instructions: Markdown, at most 64 KiB.
   people: Restricts the workshop to these participants. If empty, anyone with the link can join.
+  egress: The outbound rules of each sandbox or VM.
 
 CreatedKey:
   _: A new API key. The secret is only returned once.
@@ -375,6 +377,10 @@ DuplicateVM:
   "off": Do not start it.
   metadata: May contain cloister.dev/node-selector, node-affinity, tolerations and sticky-key, as for a sandbox.
 
+EgressCeiling:
+  _: All that a project's sandboxes, builds and VMs may reach.
+  allow: Addresses, ranges and host names. An empty list allows nothing.
+
 EgressEntry:
   _: A decision on a sandbox's connection or DNS query, or the end of a connection.
   time: Increases strictly within one log.
@@ -385,6 +391,9 @@ EgressEntry:
   reason: Explains a denial that no rule caused, or why an allowed connection failed.
   closed: Marks the second entry of a connection that was allowed by name, which has the byte counts.
   skipped: Number of entries before this one that the log's rate limit dropped.
+
+EgressLists:
+  _: The lists allow and deny of EgressRules.
 
 EgressProxy:
   _: A SOCKS5 proxy.
@@ -870,6 +879,7 @@ Template:
   engine:
     description: "The engine that runs its sandboxes. Default: gvisor. With qemu, each runs in a Linux VM."
     enum: [gvisor, qemu]
+  egress: The outbound rules of its builds, and of its sandboxes that request none.
 
 TemplateBuild:
   _: One build of a template.
@@ -927,6 +937,7 @@ UpdateTemplate:
   engine:
     description: The engine that runs its sandboxes. With qemu, each runs in a Linux VM.
     enum: [gvisor, qemu]
+  egress: The default outbound rules. Empty lists remove them.
 
 UpdateUser:
   _: Changes to a user.
@@ -1001,6 +1012,7 @@ VM:
   traffic_token: Send it in the header E2b-Traffic-Access-Token to reach closed ports. Only in responses for a single VM, if the caller may use it.
   snapshots: Disk snapshots, oldest first.
   created_by: ID of the key that created it. Absent for root on the server.
+  egress: Its outbound rules.
 
 VMAction:
   _: Options for a VM action.
@@ -1063,6 +1075,7 @@ Workshop:
   instructions: Markdown.
   participants: Absent in lists of workshops.
   created_by: ID of the key that created it. Absent for root on the server.
+  egress: The outbound rules of each sandbox or VM.
 
 WorkshopPlace:
   _: A participant's seat.

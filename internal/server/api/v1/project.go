@@ -2,6 +2,7 @@ package v1
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
+	"github.com/cloister-dev/cloister/internal/server/ceiling"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/projects"
 	"github.com/cloister-dev/cloister/internal/server/secrets"
@@ -21,10 +23,11 @@ type projectHandler struct {
 	projects *projects.Manager
 	webhooks *webhook.Manager
 	secrets  *secrets.Manager
+	ceilings *ceiling.Manager
 }
 
 func projectRoutes(s *server.Server) []httpio.Route {
-	h := &projectHandler{projects: s.Projects, webhooks: s.Webhooks, secrets: s.Secrets}
+	h := &projectHandler{projects: s.Projects, webhooks: s.Webhooks, secrets: s.Secrets, ceilings: s.Ceilings}
 	projectParam := httpio.PathParam("name", "Project name.")
 	return httpio.Group("Projects", []httpio.Route{
 		{
@@ -57,6 +60,16 @@ func projectRoutes(s *server.Server) []httpio.Route {
 			Description: "The project `default` cannot be deleted.",
 			Params:      []httpio.Param{projectParam},
 			Responses:   httpio.NoContent(), Errors: []int{404, 409},
+		},
+		{
+			Method: "PUT", Path: "/v1/projects/{name}/egress", Handle: h.setCeiling, Permission: rbac.AdminCluster,
+			ID: "setEgressCeiling", Summary: "Set a project's outbound ceiling, and apply it to its sandboxes and VMs.",
+			Params: []httpio.Param{projectParam}, Request: httpio.JSONBody[client.EgressCeiling](), Responses: httpio.NoContent(), Errors: []int{400, 404, 503},
+		},
+		{
+			Method: "DELETE", Path: "/v1/projects/{name}/egress", Handle: h.setCeiling, Permission: rbac.AdminCluster,
+			ID: "removeEgressCeiling", Summary: "Remove a project's outbound ceiling. Sandboxes and VMs retain their rules.",
+			Params: []httpio.Param{projectParam}, Responses: httpio.NoContent(), Errors: []int{404},
 		},
 		{
 			Method: "GET", Path: "/v1/usage", Handle: h.listUsage, Permission: rbac.ViewProject,
@@ -125,7 +138,26 @@ func (h *projectHandler) delete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	h.webhooks.DeleteProject(r.Context(), types.ParseProject(r.PathValue("name")))
-	if err := h.secrets.Purge(context.WithoutCancel(r.Context()), types.ParseProject(r.PathValue("name"))); err != nil {
+	ctx, p := context.WithoutCancel(r.Context()), types.ParseProject(r.PathValue("name"))
+	if err := errors.Join(h.secrets.Purge(ctx, p), h.ceilings.Set(ctx, p, nil)); err != nil {
+		return err
+	}
+	return httpio.Empty(w)
+}
+
+func (h *projectHandler) setCeiling(w http.ResponseWriter, r *http.Request) error {
+	var body *client.EgressCeiling
+	if r.Method == http.MethodPut {
+		body = &client.EgressCeiling{}
+		if err := httpio.Read(w, r, body); err != nil {
+			return err
+		}
+	}
+	p := types.ParseProject(r.PathValue("name"))
+	if err := h.projects.Check(r.Context(), p); err != nil {
+		return err
+	}
+	if err := h.ceilings.Set(r.Context(), p, (*types.EgressCeiling)(body)); err != nil {
 		return err
 	}
 	return httpio.Empty(w)
@@ -134,7 +166,7 @@ func (h *projectHandler) delete(w http.ResponseWriter, r *http.Request) error {
 func projectToWire(p projects.Project) client.Project {
 	return client.Project{
 		Name: p.Name.String(), Description: p.Description, CreatedAt: p.CreatedAt, CreatedBy: p.CreatedBy,
-		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use),
+		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling),
 		Sandboxes: p.Sandboxes, Templates: p.Templates, Snapshots: p.Snapshots, Volumes: p.Volumes, Networks: p.Networks, VMs: p.VMs, Images: p.Images, Workshops: p.Workshops, Keys: p.Keys, Users: p.Users,
 	}
 }

@@ -120,6 +120,12 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Request:     httpio.JSONBody[client.EgressRules](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "PATCH", Path: "/v1/sandboxes/{id}/egress", Handle: h.addEgress, Permission: rbac.UseProject,
+			ID: "addEgress", Summary: "Add to a running sandbox's outbound rules. Its injected headers and proxy stay.",
+			Params:  []httpio.Param{httpio.PathParam("id", "Sandbox ID.")},
+			Request: httpio.JSONBody[client.EgressLists](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "GET", Path: "/v1/sandboxes/{id}/egress/log", Handle: h.egressLog, Permission: rbac.ViewProject,
 			ID: "getEgressLog", Summary: "Get a sandbox's egress log, oldest first.",
 			Description: "Only sandboxes with outbound rules have entries.",

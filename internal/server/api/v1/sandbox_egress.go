@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"cmp"
 	"net/http"
 
 	"github.com/cloister-dev/cloister/client"
@@ -26,6 +27,22 @@ func (h *sandboxHandler) setEgress(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	box, err := h.sandboxes.SetEgress(r.Context(), id, rules, in)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
+}
+
+func (h *sandboxHandler) addEgress(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	var body client.EgressLists
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	box, err := h.sandboxes.AddEgress(r.Context(), id, body.Allow, body.Deny)
 	if err != nil {
 		return err
 	}
@@ -74,6 +91,20 @@ func egressFromWire(r *http.Request, w *client.EgressRules, internet bool) (*typ
 
 func egressToWire(r *types.EgressRules) client.EgressRules {
 	return client.EgressRules{Allow: r.Allow, Deny: r.Deny, DNSServers: r.DNSServers, InjectHosts: r.InjectHosts, Proxied: r.Proxied}
+}
+
+// listsFromWire converts the rules of a VM or a workshop. w may be nil.
+func listsFromWire(w *client.EgressLists) (*types.EgressRules, error) {
+	w = cmp.Or(w, &client.EgressLists{})
+	rules, err := types.NewEgressRules(w.Allow, w.Deny, true)
+	return rules, cmp.Or(err, rules.CheckStored())
+}
+
+func listsToWire(r *types.EgressRules) *client.EgressLists {
+	if r == nil {
+		return nil
+	}
+	return &client.EgressLists{Allow: r.Allow, Deny: r.Deny}
 }
 
 func egressEntryToWire(e types.EgressEntry) client.EgressEntry {

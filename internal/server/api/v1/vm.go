@@ -51,6 +51,11 @@ func vmRoutes(s *server.Server) []httpio.Route {
 			Request:     httpio.JSONBody[client.UpdateVMRequest](), Responses: httpio.OK[client.VM](), Errors: []int{400, 404, 409, 503},
 		},
 		{
+			Method: "PUT", Path: "/v1/vms/{id}/egress", Handle: h.setEgress, Permission: rbac.UseProject,
+			ID: "setVMEgress", Summary: "Replace a VM's outbound rules.", Params: []httpio.Param{httpio.PathParam("id", "VM name or ID.")},
+			Request: httpio.JSONBody[client.EgressLists](), Responses: httpio.OK[client.VM](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "DELETE", Path: "/v1/vms/{id}", Handle: h.remove, Permission: rbac.UseProject,
 			ID: "removeVM", Summary: "Delete a VM and its disk, in any state.",
 			Params:    []httpio.Param{vmParam},
@@ -116,11 +121,15 @@ func (h *vmHandler) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	rules, err := listsFromWire(body.Egress)
+	if err != nil {
+		return err
+	}
 	v, err := h.vms.Create(r.Context(), &vms.Request{
 		First: first,
 		Name:  body.Name, Image: body.Image, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, Node: body.Node, AutoStart: body.AutoStart,
 		Off: body.Off, Placement: body.Placement, Metadata: body.Metadata, By: httpio.CallerOf(r).Key(),
-		Ports: types.Ports{Closed: body.ClosedPorts},
+		Ports: types.Ports{Closed: body.ClosedPorts}, Egress: rules,
 	})
 	if err != nil {
 		return err
@@ -153,6 +162,18 @@ func (h *vmHandler) update(w http.ResponseWriter, r *http.Request) error {
 	return writeVM(w)(h.vms.Update(r.Context(), r.PathValue("id"), vms.Change{
 		Name: body.Name, AutoStart: body.AutoStart, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, ClosedPorts: body.ClosedPorts,
 	}))
+}
+
+func (h *vmHandler) setEgress(w http.ResponseWriter, r *http.Request) error {
+	var body client.EgressLists
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	rules, err := listsFromWire(&body)
+	if err != nil {
+		return err
+	}
+	return writeVM(w)(h.vms.SetEgress(r.Context(), r.PathValue("id"), rules))
 }
 
 func (h *vmHandler) remove(w http.ResponseWriter, r *http.Request) error {
@@ -239,7 +260,7 @@ func vmToWire(v vms.VM) client.VM {
 	out := client.VM{
 		ID: string(v.ID), Name: v.Name, Project: v.Project.String(), State: string(v.Status.State), Reason: v.Status.Reason, NodeID: string(v.Node), Accel: v.Accel,
 		Image: v.ImageName, CPUs: v.CPUs, MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, CreatedAt: v.CreatedAt, CreatedBy: v.CreatedBy,
-		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User, Addresses: v.Addresses,
+		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User, Addresses: v.Addresses, Egress: listsToWire(v.Egress),
 	}
 	for _, s := range v.Snapshots {
 		out.Snapshots = append(out.Snapshots, client.VMSnapshot(s))

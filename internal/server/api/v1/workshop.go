@@ -155,9 +155,13 @@ func (h *workshopHandler) create(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
+	rules, err := listsFromWire(body.Egress)
+	if err != nil {
+		return err
+	}
 	made, err := h.workshops.Create(r.Context(), &workshop.Request{
 		Name: body.Name, Template: body.Template, Image: body.Image, Size: types.Resources{MilliCPU: int64(body.CPUs) * 1000, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes}, Places: body.Places, Deadline: body.Deadline, Grace: grace, Instructions: body.Instructions,
-		People: each(body.People, func(p client.RosterEntry) workshop.Person { return workshop.Person(p) }), By: httpio.CallerOf(r).Key(),
+		People: each(body.People, func(p client.RosterEntry) workshop.Person { return workshop.Person(p) }), By: httpio.CallerOf(r).Key(), Egress: rules,
 	})
 	if err != nil {
 		return err
@@ -293,7 +297,7 @@ func workshopToWire(w types.Workshop) client.Workshop {
 	}
 	return client.Workshop{
 		ID: w.ID, Name: w.Name, Project: w.Project.String(), Template: w.Template, Image: w.Image, Places: w.Places, Taken: len(w.Participants), Joined: joined, Deadline: w.Deadline,
-		DeleteAt: w.Deadline.Add(w.Grace), Stopped: w.Stopped, Open: w.Link != "", Instructions: w.Instructions, CreatedAt: w.CreatedAt, CreatedBy: w.CreatedBy,
+		DeleteAt: w.Deadline.Add(w.Grace), Stopped: w.Stopped, Open: w.Link != "", Instructions: w.Instructions, Egress: listsToWire(w.Egress), CreatedAt: w.CreatedAt, CreatedBy: w.CreatedBy,
 	}
 }
 

@@ -6560,7 +6560,9 @@ type BuildRequest struct {
 	// The step cache's namespace. Only builds with the same value share results. Nodes of earlier versions have a single cache.
 	Cache string `protobuf:"bytes,19,opt,name=cache,proto3" json:"cache,omitempty"`
 	// The engine for the start and ready commands; empty for gVisor, which nodes of earlier versions always use.
-	Engine        string `protobuf:"bytes,20,opt,name=engine,proto3" json:"engine,omitempty"`
+	Engine string `protobuf:"bytes,20,opt,name=engine,proto3" json:"engine,omitempty"`
+	// The outbound rules of the steps and commands. Only for nodes that announce outbound rules.
+	Egress        *EgressRules `protobuf:"bytes,21,opt,name=egress,proto3" json:"egress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6733,6 +6735,13 @@ func (x *BuildRequest) GetEngine() string {
 		return x.Engine
 	}
 	return ""
+}
+
+func (x *BuildRequest) GetEgress() *EgressRules {
+	if x != nil {
+		return x.Egress
+	}
+	return nil
 }
 
 type BuildStep struct {
@@ -7848,7 +7857,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\fLogsResponse\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xe5\x06\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\x94\a\n" +
 	"\fBuildRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12\x18\n" +
@@ -7874,7 +7883,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"startGuest\x12\x19\n" +
 	"\basked_by\x18\x12 \x01(\tR\aaskedBy\x12\x14\n" +
 	"\x05cache\x18\x13 \x01(\tR\x05cache\x12\x16\n" +
-	"\x06engine\x18\x14 \x01(\tR\x06engine\x1a9\n" +
+	"\x06engine\x18\x14 \x01(\tR\x06engine\x12-\n" +
+	"\x06egress\x18\x15 \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x1a9\n" +
 	"\vRunEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"h\n" +
@@ -8250,98 +8260,99 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
 	118, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	120, // 115: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 116: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	95,  // 117: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 118: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	49,  // 119: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	70,  // 120: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	67,  // 121: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	70,  // 122: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 123: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 124: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 125: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 126: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 127: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 128: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 129: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 130: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 131: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 132: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 133: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 134: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 135: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 136: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 137: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 138: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 139: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 140: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 141: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 142: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 143: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 144: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 145: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 146: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 147: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 148: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 149: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 150: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 151: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 152: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 153: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 154: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 155: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 156: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 157: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 158: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 159: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 160: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 161: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 162: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 163: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 164: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 165: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 166: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 167: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 168: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 169: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 170: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 171: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 172: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 173: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 174: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 175: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 176: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 177: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 178: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 179: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 180: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 181: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 182: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 183: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 184: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 185: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 186: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 187: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 188: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 189: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 190: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 191: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 192: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 193: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 194: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 195: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 196: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 197: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 198: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 199: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 200: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 201: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	163, // [163:202] is the sub-list for method output_type
-	124, // [124:163] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	120, // 116: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	2,   // 117: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	95,  // 118: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 119: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	49,  // 120: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	70,  // 121: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	67,  // 122: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	70,  // 123: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 124: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 125: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 126: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 127: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 128: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 129: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 130: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 131: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 132: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 133: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 134: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 135: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 136: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 137: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 138: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 139: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 140: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 141: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 142: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 143: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 144: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 145: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 146: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 147: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 148: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 149: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 150: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 151: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 152: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 153: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 154: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 155: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 156: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 157: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 158: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 159: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 160: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 161: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 162: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 163: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 164: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 165: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 166: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 167: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 168: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 169: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 170: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 171: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 172: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 173: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 174: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 175: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 176: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 177: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 178: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 179: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 180: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 181: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 182: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 183: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 184: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 185: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 186: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 187: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 188: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 189: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 190: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 191: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 192: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 193: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 194: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 195: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 196: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 197: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 198: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 199: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 200: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 201: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 202: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	164, // [164:203] is the sub-list for method output_type
+	125, // [125:164] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }

@@ -58,8 +58,10 @@ type Machine struct {
 	// Its network and its address there; empty for none. Only for nodes with the label cloister.dev/vm-networks.
 	Network        string `protobuf:"bytes,30,opt,name=network,proto3" json:"network,omitempty"`
 	NetworkAddress string `protobuf:"bytes,31,opt,name=network_address,json=networkAddress,proto3" json:"network_address,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Its outbound rules. Only for nodes that announce outbound rules.
+	Egress        *v1.EgressRules `protobuf:"bytes,32,opt,name=egress,proto3" json:"egress,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Machine) Reset() {
@@ -237,6 +239,13 @@ func (x *Machine) GetNetworkAddress() string {
 		return x.NetworkAddress
 	}
 	return ""
+}
+
+func (x *Machine) GetEgress() *v1.EgressRules {
+	if x != nil {
+		return x.Egress
+	}
+	return nil
 }
 
 type MachineSnapshot struct {
@@ -1058,7 +1067,7 @@ var File_vm_v1_vm_proto protoreflect.FileDescriptor
 
 const file_vm_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x05\n" +
+	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x05\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1087,7 +1096,8 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\taddresses\x18\x12 \x03(\tR\taddresses\x12!\n" +
 	"\fcpu_recorded\x18\x13 \x01(\bR\vcpuRecorded\x12\x18\n" +
 	"\anetwork\x18\x1e \x01(\tR\anetwork\x12'\n" +
-	"\x0fnetwork_address\x18\x1f \x01(\tR\x0enetworkAddress\"`\n" +
+	"\x0fnetwork_address\x18\x1f \x01(\tR\x0enetworkAddress\x12-\n" +
+	"\x06egress\x18  \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\"`\n" +
 	"\x0fMachineSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\n" +
@@ -1179,42 +1189,44 @@ var file_vm_v1_vm_proto_goTypes = []any{
 	(*FollowRequest)(nil),         // 14: vm.v1.FollowRequest
 	(*FollowResponse)(nil),        // 15: vm.v1.FollowResponse
 	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*v1.Load)(nil),               // 18: agent.v1.Load
+	(*v1.EgressRules)(nil),        // 17: agent.v1.EgressRules
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*v1.Load)(nil),               // 19: agent.v1.Load
 }
 var file_vm_v1_vm_proto_depIdxs = []int32{
 	16, // 0: vm.v1.Machine.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 1: vm.v1.Machine.status:type_name -> vm.v1.Status
 	1,  // 2: vm.v1.Machine.snapshots:type_name -> vm.v1.MachineSnapshot
-	16, // 3: vm.v1.MachineSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	0,  // 4: vm.v1.SnapshotResponse.machine:type_name -> vm.v1.Machine
-	16, // 5: vm.v1.Status.since:type_name -> google.protobuf.Timestamp
-	0,  // 6: vm.v1.PutMachineRequest.machine:type_name -> vm.v1.Machine
-	6,  // 7: vm.v1.PutMachineRequest.first_boot:type_name -> vm.v1.FirstBoot
-	0,  // 8: vm.v1.PutMachineResponse.machine:type_name -> vm.v1.Machine
-	0,  // 9: vm.v1.SettleResponse.machine:type_name -> vm.v1.Machine
-	17, // 10: vm.v1.CommandRequest.grace:type_name -> google.protobuf.Duration
-	0,  // 11: vm.v1.CommandResponse.machine:type_name -> vm.v1.Machine
-	18, // 12: vm.v1.CommandResponse.load:type_name -> agent.v1.Load
-	17, // 13: vm.v1.FollowRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 14: vm.v1.FollowResponse.machines:type_name -> vm.v1.Machine
-	5,  // 15: vm.v1.MachineService.PutMachine:input_type -> vm.v1.PutMachineRequest
-	8,  // 16: vm.v1.MachineService.RemoveMachine:input_type -> vm.v1.RemoveMachineRequest
-	12, // 17: vm.v1.MachineService.Command:input_type -> vm.v1.CommandRequest
-	2,  // 18: vm.v1.MachineService.Snapshot:input_type -> vm.v1.SnapshotRequest
-	10, // 19: vm.v1.MachineService.Settle:input_type -> vm.v1.SettleRequest
-	14, // 20: vm.v1.MachineService.Follow:input_type -> vm.v1.FollowRequest
-	7,  // 21: vm.v1.MachineService.PutMachine:output_type -> vm.v1.PutMachineResponse
-	9,  // 22: vm.v1.MachineService.RemoveMachine:output_type -> vm.v1.RemoveMachineResponse
-	13, // 23: vm.v1.MachineService.Command:output_type -> vm.v1.CommandResponse
-	3,  // 24: vm.v1.MachineService.Snapshot:output_type -> vm.v1.SnapshotResponse
-	11, // 25: vm.v1.MachineService.Settle:output_type -> vm.v1.SettleResponse
-	15, // 26: vm.v1.MachineService.Follow:output_type -> vm.v1.FollowResponse
-	21, // [21:27] is the sub-list for method output_type
-	15, // [15:21] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	17, // 3: vm.v1.Machine.egress:type_name -> agent.v1.EgressRules
+	16, // 4: vm.v1.MachineSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	0,  // 5: vm.v1.SnapshotResponse.machine:type_name -> vm.v1.Machine
+	16, // 6: vm.v1.Status.since:type_name -> google.protobuf.Timestamp
+	0,  // 7: vm.v1.PutMachineRequest.machine:type_name -> vm.v1.Machine
+	6,  // 8: vm.v1.PutMachineRequest.first_boot:type_name -> vm.v1.FirstBoot
+	0,  // 9: vm.v1.PutMachineResponse.machine:type_name -> vm.v1.Machine
+	0,  // 10: vm.v1.SettleResponse.machine:type_name -> vm.v1.Machine
+	18, // 11: vm.v1.CommandRequest.grace:type_name -> google.protobuf.Duration
+	0,  // 12: vm.v1.CommandResponse.machine:type_name -> vm.v1.Machine
+	19, // 13: vm.v1.CommandResponse.load:type_name -> agent.v1.Load
+	18, // 14: vm.v1.FollowRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 15: vm.v1.FollowResponse.machines:type_name -> vm.v1.Machine
+	5,  // 16: vm.v1.MachineService.PutMachine:input_type -> vm.v1.PutMachineRequest
+	8,  // 17: vm.v1.MachineService.RemoveMachine:input_type -> vm.v1.RemoveMachineRequest
+	12, // 18: vm.v1.MachineService.Command:input_type -> vm.v1.CommandRequest
+	2,  // 19: vm.v1.MachineService.Snapshot:input_type -> vm.v1.SnapshotRequest
+	10, // 20: vm.v1.MachineService.Settle:input_type -> vm.v1.SettleRequest
+	14, // 21: vm.v1.MachineService.Follow:input_type -> vm.v1.FollowRequest
+	7,  // 22: vm.v1.MachineService.PutMachine:output_type -> vm.v1.PutMachineResponse
+	9,  // 23: vm.v1.MachineService.RemoveMachine:output_type -> vm.v1.RemoveMachineResponse
+	13, // 24: vm.v1.MachineService.Command:output_type -> vm.v1.CommandResponse
+	3,  // 25: vm.v1.MachineService.Snapshot:output_type -> vm.v1.SnapshotResponse
+	11, // 26: vm.v1.MachineService.Settle:output_type -> vm.v1.SettleResponse
+	15, // 27: vm.v1.MachineService.Follow:output_type -> vm.v1.FollowResponse
+	22, // [22:28] is the sub-list for method output_type
+	16, // [16:22] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_vm_v1_vm_proto_init() }

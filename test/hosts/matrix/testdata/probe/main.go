@@ -24,6 +24,12 @@ var (
 )
 
 func main() {
+	if len(os.Args) > 1 { // in a build step
+		for _, url := range os.Args[1:] {
+			fmt.Println(fetch(url))
+		}
+		return
+	}
 	for name, f := range map[string]func(arg string) (any, error){
 		"ok":         func(string) (any, error) { return "ok", nil },
 		"create":     createFiles,
