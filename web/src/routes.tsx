@@ -62,6 +62,7 @@ const pages = [
   page('/images', () => import('./pages/images'), 'Images'),
   page('/volumes', () => import('./pages/volumes'), 'Volumes'),
   page('/networks', () => import('./pages/networks'), 'Networks'),
+  page('/secrets', () => import('./pages/secrets'), 'Secrets'),
   page('/nodes', () => import('./pages/nodes'), 'Nodes'),
   page('/nodes/$id', () => import('./pages/node'), 'NodePage'),
   page('/servers', () => import('./pages/servers'), 'Servers'),

@@ -9,6 +9,7 @@ import {
   IconHistory,
   IconKey,
   IconLayoutGrid,
+  IconLock,
   IconNetwork,
   IconSchool,
   IconServer2,
@@ -48,6 +49,7 @@ export const pageGroups: { name: string; pages: PageLink[] }[] = [
     pages: [
       { to: '/volumes', name: pages.volumes, icon: IconDatabase, needs: 'view' },
       { to: '/networks', name: pages.networks, icon: IconNetwork, needs: 'view' },
+      { to: '/secrets', name: pages.secrets, icon: IconLock, needs: 'view' },
     ],
   },
   {

@@ -19,6 +19,7 @@ const parts = {
   terminal: lazy(() => import('./sandbox/terminal')),
   files: lazy(() => import('./sandbox/files')),
   logs: lazy(() => import('./sandbox/logs')),
+  egress: lazy(() => import('./sandbox/egress')),
   metrics: lazy(() => import('./sandbox/metrics')),
   snapshots: lazy(() => import('./sandbox/snapshots')),
   events: lazy(() => import('./sandbox/timeline')),

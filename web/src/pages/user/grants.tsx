@@ -18,6 +18,7 @@ const resources = [
   'snapshots',
   'volumes',
   'networks',
+  'secrets',
   'vms',
   'images',
   'workshops',

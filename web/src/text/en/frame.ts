@@ -21,6 +21,7 @@ export const frame = {
     images: 'Disk images',
     volumes: 'Volumes',
     networks: 'Networks',
+    secrets: 'Secrets',
     nodes: 'Nodes',
     servers: 'Servers',
     events: 'Events',

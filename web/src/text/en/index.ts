@@ -1,3 +1,4 @@
+export { egress, secrets } from './egress'
 export { events } from './events'
 export { files } from './files'
 export { finder } from './finder'

@@ -46,6 +46,7 @@ export const sandboxes = {
     terminal: 'Terminal',
     files: 'Files',
     logs: 'Logs',
+    egress: 'Egress',
     metrics: 'Metrics',
     snapshots: 'Snapshots',
     events: 'Timeline',
