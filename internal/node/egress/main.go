@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/node/egress/egresslog"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 const (
@@ -25,7 +26,6 @@ const (
 	processName = "cloister-egress"
 	// ProcessMemory is that process's memory limit in bytes, including its socket buffers.
 	ProcessMemory = 1 << 30
-	nobody        = 65534
 
 	// The process's file descriptors after the standard ones.
 	controlFD     = 3
@@ -78,10 +78,10 @@ func runFilter(args []string) error {
 	return <-failed
 }
 
-// dropPrivileges switches to the unprivileged user before the process parses network input. The switch also bars that user's other processes
+// dropPrivileges switches to its own unprivileged user before the process parses network input. The switch also bars that user's other processes
 // from tracing this one.
 func dropPrivileges() error {
-	err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(nobody), syscall.Setuid(nobody), unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0))
+	err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(guestnet.FilterUser), syscall.Setuid(guestnet.FilterUser), unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0))
 	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0); errno != 0 && errno != unix.ENOTSUP { // with cgo
 		err = errors.Join(err, errno)
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 const (
@@ -70,7 +71,7 @@ func dial(ctx context.Context, dir string) (*process, error) {
 		controlErr := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
 		err = errors.Join(controlErr, err)
 	}
-	if err == nil && peer.Uid != nobody { // the filter has not yet taken the socket over from the daemon that created it
+	if err == nil && peer.Uid == 0 { // the filter has not yet taken the socket over from the daemon that created it
 		err = errNotRunning
 	}
 	if err == nil {
@@ -130,7 +131,7 @@ func start(ctx context.Context, cfg *Config, s sockets) (*process, error) {
 // spawn prepares the directory and creates the filter's process.
 func spawn(cfg *Config, s sockets) (*exec.Cmd, error) {
 	logs := filepath.Join(cfg.Dir, logsDir)
-	if err := errors.Join(os.MkdirAll(logs, 0o700), os.Chown(logs, nobody, nobody)); err != nil {
+	if err := errors.Join(os.MkdirAll(logs, 0o700), os.Chown(logs, guestnet.FilterUser, guestnet.FilterUser)); err != nil {
 		return nil, fmt.Errorf("create the directory for egress logs: %w", err)
 	}
 	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND

@@ -140,7 +140,7 @@ func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) 
 	}
 	return errors.Join(err, toggle(setRuled, before.Rules != nil, now.Rules != nil), toggle(setNamed, before.named, now.named),
 		toggle(setInjected, before.Rules.Injects(), now.Rules.Injects()), toggle(setProxied, before.Rules.HasProxy(), now.Rules.HasProxy()),
-		f.syncPermitted(c, link, before.permitted, now.permitted))
+		toggle(setSealed, before.sealed(), now.sealed()), f.syncPermitted(c, link, before.permitted, now.permitted))
 }
 
 // syncPermitted creates, changes or deletes a link's own set and chain. It leaves unchanged spans alone, so that their connections are not

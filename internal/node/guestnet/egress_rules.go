@@ -50,6 +50,7 @@ func (r ruleSet) egressSets() []*nftables.Set {
 		{Table: t, Name: setNamed, KeyType: ifname},
 		{Table: t, Name: setInjected, KeyType: ifname},
 		{Table: t, Name: setProxied, KeyType: ifname},
+		{Table: t, Name: setSealed, KeyType: ifname},
 		{Table: t, Name: setPermits, KeyType: ifname, IsMap: true, DataType: nftables.TypeVerdict},
 	}
 	for _, name := range []string{setAllowedRate, setDeniedRate, setQueryRate} {
@@ -75,6 +76,8 @@ func (r ruleSet) egressChains() []chain {
 		// After "inward", so that the members of a network keep their DNS server.
 		{"divert", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 1, r.divert()},
 		{"allowed", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource - 1, allowed},
+		sealedChain(),
+		r.filterOutputChain(),
 	}
 }
 

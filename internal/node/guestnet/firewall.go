@@ -3,6 +3,7 @@ package guestnet
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -58,7 +59,12 @@ func (f *firewall) put(link string, p permit) error {
 	if err := f.checkSpans(link, &p); err != nil {
 		return err
 	}
-	if err := f.apply(link, p); err != nil {
+	before := f.permits[link]
+	err := f.apply(link, p)
+	if before.sealed() != p.sealed() {
+		err = errors.Join(err, f.setForwarding(link))
+	}
+	if err != nil {
 		return err
 	}
 	return f.checkEgress(&p)
@@ -132,11 +138,11 @@ func (f *firewall) expect(link string, p permit) {
 	f.setDesired(link, p)
 }
 
-// rebuild replaces the table.
+// rebuild replaces the table, and restores the forwarding setting of each link.
 func (f *firewall) rebuild() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.replace()
+	return errors.Join(f.replace(), f.setForwarding(slices.Collect(maps.Keys(f.permits))...))
 }
 
 // ensure builds the table if this process has not done so yet.

@@ -135,10 +135,7 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 		rule(ctState(expr.CtStateBitINVALID), verdict(expr.VerdictDrop)),
 	}
 	out = append(out, r.block(destination(setRange))...) // including unassigned addresses, so that guests cannot probe which exist
-	here := []expr.Any{
-		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
-	}
+	here := toHost(expr.CmpOpEq)
 	if open := r.openRule(here); open != nil { // connections to openings are subject to the limits too
 		out = slices.Concat(out, r.full(here), open)
 	}

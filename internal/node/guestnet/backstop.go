@@ -1,0 +1,76 @@
+package guestnet
+
+import (
+	"errors"
+	"os"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// FilterUser is the user and group ID of the egress filter. Distributions assign it to no account, and it fits a container's 16-bit range.
+const FilterUser = 65530
+
+// setSealed has the links on which IP forwarding is off.
+const setSealed = "sealed"
+
+// sealed reports whether all that a link's rules allow goes through the egress filter. The kernel need not forward its packets, so they stay
+// on the host even if another program deletes the table.
+func (p *permit) sealed() bool {
+	return p.Rules != nil && len(p.permitted) == 0 && !p.Member.Address.IsValid()
+}
+
+// setForwarding switches IP forwarding on the links to what their permits need. The caller holds mu.
+func (f *firewall) setForwarding(links ...string) error {
+	return inNamespace(f.host, func() error {
+		var errs []error
+		for _, link := range links {
+			value := "1"
+			if p := f.permits[link]; p.sealed() {
+				value = "0"
+			}
+			if err := writeSetting("ipv4/conf/"+link+"/forwarding", value); !errors.Is(err, os.ErrNotExist) { // its guest may have exited
+				errs = append(errs, err)
+			}
+		}
+		return errors.Join(errs...)
+	})
+}
+
+// sealedChain rejects what a sealed link sends to the outside. Routing would drop it silently, before the chain "forward".
+func sealedChain() chain {
+	rules := [][]expr.Any{rule(lookup(expr.MetaKeyIIFNAME, setSealed, false), toHost(expr.CmpOpNeq), refuse())}
+	return chain{"sealed", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 2, rules}
+}
+
+// filterOutputChain repeats the egress filter's check of the addresses that it connects to.
+func (r ruleSet) filterOutputChain() chain {
+	accept := verdict(expr.VerdictAccept)
+	opened := rule([]expr.Any{
+		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(FilterUser)},
+	}, ctState(expr.CtStateBitNEW))
+	rules := [][]expr.Any{
+		rule(ctState(expr.CtStateBitESTABLISHED), accept),
+		rule(r.toResolver(unix.IPPROTO_UDP), accept),
+		rule(r.toResolver(unix.IPPROTO_TCP), accept),
+		rule(opened, ipv4(expr.CmpOpNeq), refuse()),
+		rule(opened, toHost(expr.CmpOpEq), refuse()),
+		rule(opened, destination(setDenied), refuse()),
+		rule(opened, destination(setRange), refuse()),
+	}
+	if r.overlay.Range.IsValid() {
+		rules = append(rules, rule(opened, r.toOverlay(), refuse()))
+	}
+	return chain{"filter_output", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityMangle, rules} // before DNAT
+}
+
+// toHost matches by whether the destination is an address of the host.
+func toHost(op expr.CmpOp) []expr.Any {
+	return []expr.Any{
+		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Op: op, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
+	}
+}
