@@ -183,8 +183,16 @@ func (b *Sandbox) OutboundRules() *EgressRules {
 
 // ParseEgressRange parses an address or a range. As on E2B, the only valid range that starts at the unspecified address is AllTraffic.
 func ParseEgressRange(entry string) (netip.Prefix, bool) {
-	p, err := netip.ParsePrefix(entry)
-	if !strings.Contains(entry, "/") {
+	if strings.Trim(entry, "0123456789./") != "" && !strings.Contains(entry, ":") { // a name; netip's errors are costly in long lists
+		return netip.Prefix{}, false
+	}
+	var (
+		p   netip.Prefix
+		err error
+	)
+	if strings.Contains(entry, "/") {
+		p, err = netip.ParsePrefix(entry)
+	} else {
 		var a netip.Addr
 		if a, err = netip.ParseAddr(entry); a.Zone() != "" {
 			return netip.Prefix{}, false
