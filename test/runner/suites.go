@@ -148,6 +148,7 @@ func fullSuites() []suite {
 			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster"},
 		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
+		{name: "egress", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestVMOutboundRules", "TestEgressAfterFailover"}, weight: whole, timeout: 15 * time.Minute},
 		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: whole, timeout: 60 * time.Minute},
 		{name: "gvisor-update", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestGVisorUpdate"}, weight: whole, timeout: 60 * time.Minute},
 		{

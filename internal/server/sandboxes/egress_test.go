@@ -33,6 +33,11 @@ func TestOldNodeGetsNoRules(t *testing.T) {
 		t.Errorf("change on an old node: %v", err)
 	}
 
+	injected := req
+	injected.Injection.Proxy.Address = "proxy.test:1080"
+	if _, err := c.Sandboxes.Create(t.Context(), injected); !strings.Contains(fmt.Sprint(err), "cannot enforce outbound rules") {
+		t.Errorf("create with an injection: %v", err)
+	}
 	node := servertest.NewNode("bbbbbb")
 	c.Join(t, node)
 	req.Egress = rules
