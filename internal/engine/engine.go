@@ -9,6 +9,7 @@ package engine
 import (
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -109,6 +110,17 @@ type SaveSpec struct {
 	Kind   SaveKind
 	// Hold leaves the guest frozen after a successful save, so that it does no work that the checkpoint lacks.
 	Hold bool
+	// Incremental lets a memory checkpoint in Dir have shared files. Releases before 0.3 can then neither load it nor save the guest again.
+	Incremental bool
+}
+
+// SharedPrefix starts the names of a checkpoint's shared files.
+const SharedPrefix = "base-"
+
+// IsShared reports whether other checkpoints may have the same file. Such a name is random, and stands for the same content on every node.
+func IsShared(name string) bool {
+	rest, ok := strings.CutPrefix(name, SharedPrefix)
+	return ok && len(rest) >= 26 && strings.Trim(rest, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 }
 
 // SaveKind selects what a checkpoint contains.
@@ -131,7 +143,7 @@ const LayerFile = "layer.tar"
 
 // Saved describes the size of a checkpoint.
 type Saved struct {
-	// Bytes is the disk space that only this checkpoint uses. SharedBytes is shared with other files through reflinks.
+	// Bytes is the disk space of the checkpoint, including its shared files. It excludes SharedBytes, which are reflinks.
 	Bytes, SharedBytes int64
 	// MemoryBytes is the part that contains the guest's memory.
 	MemoryBytes int64
@@ -175,6 +187,8 @@ type Spec struct {
 	// Checkpoint is a directory that Save has written with SaveMemory or SaveFiles; empty means a fresh start. RootFS must
 	// be the image that the saved guest ran from. After SaveMemory, Args, Env and Hostname are not used.
 	Checkpoint string
+	// CopyMemory keeps the checkpoint's shared files from the guest. If there are several, they can have memory that the saved guest had erased.
+	CopyMemory bool
 	// Stream replaces Checkpoint with the output of a streamed Save. The guest is loaded as the data arrives. The reader must return io.EOF
 	// only if that Save succeeded. Any other error fails Start.
 	Stream io.Reader
@@ -235,6 +249,8 @@ type Stats struct {
 	// MemoryBytes is anonymous (not reclaimable) memory; CacheBytes is reclaimable.
 	MemoryBytes int64
 	CacheBytes  int64
+	// MappedBytes is the memory that the guest maps from shared files. It counts against its limit, but is not part of MemoryBytes.
+	MappedBytes int64
 	// DiskBytes is the space that the guest's writes use on the host's disk.
 	DiskBytes int64
 }

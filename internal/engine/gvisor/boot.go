@@ -32,6 +32,7 @@ import (
 	"gvisor.dev/gvisor/runsc/starttime"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
@@ -92,21 +93,12 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 		return err
 	}
 	l.PreSeccompCallback = assertNoProc
+	restore := &mapped.Restore{}
+	(*controlServer.of(l)).Register(restore)
 	if err := b.awaitStart(l, args, number(f, "start-sync-fd")); err != nil {
 		return err
 	}
-	compat.Restored(*guestKernel.of(l))
-	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
-	(*controlServer.of(l)).Register(b.first)
-	(*controlServer.of(l)).Register(&watching.heap)
-	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
-	shared := map[string]bool{}
-	for _, hint := range (*mountHints.of(l)).Mounts {
-		shared[hint.Mount.Source] = hint.Share.String() == sharedMount
-	}
-	if args.Spec.Annotations[loadOnlyAnnotation] != "" {
-		(*guestKernel.of(l)).Pause() // never undone
-	} else if err := mounts.Begin(*guestKernel.of(l), shared); err != nil {
+	if err := b.prepareGuest(l, args.Spec, restore); err != nil {
 		*startResult.of(l) <- err
 		time.Sleep(endWait) //nolint:forbidigo // lets the daemon receive the response before the process exits
 		return err
@@ -116,6 +108,29 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 	}
 	*exit = unix.WaitStatus(l.WaitExit())
 	return nil
+}
+
+// prepareGuest completes a kernel that is created or loaded, before any task runs.
+func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *mapped.Restore) error {
+	memory, err := mapped.Begin(*guestKernel.of(l), checkpointerOf(l), restore)
+	if err != nil {
+		return err
+	}
+	(*controlServer.of(l)).Register(memory)
+	compat.Restored(*guestKernel.of(l))
+	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
+	(*controlServer.of(l)).Register(b.first)
+	(*controlServer.of(l)).Register(&watching.heap)
+	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
+	shared := map[string]bool{}
+	for _, hint := range (*mountHints.of(l)).Mounts {
+		shared[hint.Mount.Source] = hint.Share.String() == sharedMount
+	}
+	if spec.Annotations[loadOnlyAnnotation] != "" {
+		(*guestKernel.of(l)).Pause() // never undone
+		return nil
+	}
+	return mounts.Begin(*guestKernel.of(l), shared)
 }
 
 // awaitStart reports that the sentry is ready and waits for the start signal. A prestarted sentry receives its assignment in between.

@@ -24,6 +24,7 @@ import (
 const (
 	manifestFile      = "checkpoint.json"
 	manifestFormat    = 1
+	formatBases       = 2        // of a memory checkpoint with bases
 	maxManifest       = 16 << 20 // it lists open files
 	engineName        = "gvisor"
 	blockSize         = 512 // the unit of st_blocks
@@ -72,9 +73,9 @@ func kindFiles(kind engine.SaveKind) []string {
 	return nil
 }
 
-// sum returns the checksum of a checkpoint file, or 0 for the pages file.
+// sum returns the checksum of a checkpoint file, or 0 for a file with pages.
 func sum(f *os.File, name string) (uint32, error) {
-	if name == checkpointfiles.PagesFileName {
+	if name == checkpointfiles.PagesFileName || engine.IsShared(name) {
 		return 0, nil
 	}
 	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
@@ -150,6 +151,20 @@ func readManifest(dir string) (manifest, error) {
 	return m, nil
 }
 
+// expectedFiles returns the names that Files must have.
+func (m manifest) expectedFiles() []string {
+	names := kindFiles(m.Kind)
+	if m.Format != formatBases {
+		return names
+	}
+	for name := range m.Files {
+		if engine.IsShared(name) {
+			names = append(names, name)
+		}
+	}
+	return append(names, tableFile)
+}
+
 // parseManifest parses and validates a manifest without accessing the checkpoint's files.
 func parseManifest(raw []byte) (manifest, error) {
 	var m manifest
@@ -159,14 +174,14 @@ func parseManifest(raw []byte) (manifest, error) {
 	switch {
 	case m.Engine != engineName:
 		return manifest{}, errdefs.Unsupportedf("it was saved by engine %.40q: this one is %q", m.Engine, engineName)
-	case m.Format != manifestFormat:
-		return manifest{}, errdefs.Unsupportedf("it has format %d: this version reads format %d", m.Format, manifestFormat)
+	case m.Format != manifestFormat && (m.Format != formatBases || m.Kind != engine.SaveMemory):
+		return manifest{}, errdefs.Unsupportedf("it has format %d, which this version cannot read", m.Format)
 	case m.Arch != runtime.GOARCH:
 		return manifest{}, errdefs.Unsupportedf("it was saved on %.40q: this host is %q", m.Arch, runtime.GOARCH)
 	case m.Kind != engine.SaveMemory && m.Kind != engine.SaveFiles:
 		return manifest{}, errdefs.Invalidf("it is of kind %.40q, expected %q or %q", m.Kind, engine.SaveMemory, engine.SaveFiles)
 	}
-	names := kindFiles(m.Kind)
+	names := m.expectedFiles()
 	if len(m.Files) != len(names) {
 		return manifest{}, errdefs.Invalidf("its %s lists %d files, expected %d", manifestFile, len(m.Files), len(names))
 	}

@@ -99,7 +99,7 @@ func (e *Engine) Wait(ctx context.Context, id types.SandboxID) (engine.Exit, err
 }
 
 // Stats implements engine.Engine.
-func (e *Engine) Stats(_ context.Context, id types.SandboxID) (engine.Stats, error) {
+func (e *Engine) Stats(ctx context.Context, id types.SandboxID) (engine.Stats, error) {
 	g, err := e.guests.Find(id)
 	if err != nil {
 		return engine.Stats{}, err
@@ -107,6 +107,7 @@ func (e *Engine) Stats(_ context.Context, id types.SandboxID) (engine.Stats, err
 	u := e.cgroups.Usage(id)
 	return engine.Stats{
 		Time: time.Now(), CPUTime: u.CPU, Guest: u.Inode, MemoryBytes: u.MemoryBytes, CacheBytes: u.CacheBytes, DiskBytes: g.diskBytes(),
+		MappedBytes: e.mappedBytes(ctx, g),
 	}, nil
 }
 

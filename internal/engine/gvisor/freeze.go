@@ -62,6 +62,9 @@ func (e *Engine) thaw(ctx context.Context, g *guest) error {
 	if err != nil || !still {
 		return err
 	}
+	if err := e.expireSave(ctx, g); err != nil {
+		return err
+	}
 	if err := g.recordFreezeState(stateUnknown); err != nil {
 		return err
 	}

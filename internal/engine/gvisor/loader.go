@@ -9,6 +9,8 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/specutils"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 )
 
 // loaderField is the path to an unexported field of gVisor's loader. TestLoaderFields checks the paths against the linked gVisor version.
@@ -34,3 +36,9 @@ var (
 	startResult   = loaderField[chan error]{"ctrl", "manager", "startResultChan"}
 	controlServer = loaderField[*server.Server]{"ctrl", "srv"}
 )
+
+// checkpointerOf returns the object that serves gVisor's own control calls.
+func checkpointerOf(l *runscboot.Loader) mapped.Checkpointer {
+	v := reflect.ValueOf(l).Elem().FieldByName("ctrl").Elem().FieldByName("manager")
+	return reflect.NewAt(v.Type().Elem(), v.UnsafePointer()).Interface().(mapped.Checkpointer) //nolint:errcheck // every start would fail
+}

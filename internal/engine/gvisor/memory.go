@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 )
 
 const (
@@ -154,7 +155,7 @@ func (w *memoryWatch) available(k *kernel.Kernel) int64 {
 	if err != nil {
 		return w.limit // the next check follows soon
 	}
-	left := w.limit - int64(used) //nolint:gosec // no host has 2^63 bytes
+	left := w.limit - int64(used) - mapped.Bytes() //nolint:gosec // no host has 2^63 bytes
 	return min(left, w.groupAvailable(killPart))
 }
 

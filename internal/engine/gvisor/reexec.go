@@ -15,7 +15,9 @@ import (
 	"gvisor.dev/gvisor/runsc/cmd/util"
 
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
@@ -42,10 +44,11 @@ type boot struct {
 	GroupBytes int64 `json:"group_bytes"`
 }
 
-// Maybe runs a sentry, launcher, file server, mount server or lock holder and exits, if this process was started as one. Otherwise it
+// Maybe runs a sentry, launcher, file server, base copier, mount server or lock holder and exits, if this process was started as one. Otherwise it
 // returns immediately. It must be the first call in main, and in TestMain if the tests use the engine.
 func Maybe() {
 	maybeServeFiles()
+	bases.Maybe(dropPrivileges)
 	maybeRunLauncher()
 	mounts.Maybe(joinSoon)
 	if filepath.Base(os.Args[0]) != "runsc-sandbox" {
@@ -60,6 +63,7 @@ func Maybe() {
 	start.garbage.PutOff()
 	registerSeccomp()
 	compat.Install()
+	mapped.Install()
 	mounts.Install()
 	watching.guardMetadata() // after mounts.Install, which replaces open
 	start.first = tuning.Install()

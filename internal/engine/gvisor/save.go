@@ -23,6 +23,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
@@ -59,6 +61,12 @@ type saveOp struct {
 	openFiles []mounts.OpenFile
 	savedAt   time.Time
 	holder    lockHolder
+	// writer stores the memory that the sentry has omitted, and table locates it. writer is nil if gVisor writes all memory.
+	writer  *bases.Writer
+	omitted mapped.Saved
+	table   bases.Table
+	// wasFrozen means that the guest was frozen before the save.
+	wasFrozen bool
 }
 
 // Save implements engine.Engine.
@@ -76,6 +84,12 @@ func (e *Engine) Save(ctx context.Context, id types.SandboxID, spec engine.SaveS
 	s := &saveOp{e: e, g: g, spec: spec}
 	defer s.close()
 	saved, err := s.run(ctx)
+	if errors.Is(err, bases.ErrFragmented) {
+		if err = errors.Join(os.RemoveAll(spec.Dir), os.Mkdir(spec.Dir, dirMode)); err == nil {
+			spec.Incremental = false
+			return e.Save(ctx, id, spec)
+		}
+	}
 	if err != nil {
 		return engine.Saved{}, fmt.Errorf("save %s: %w", id, classifySaveError(err))
 	}
@@ -91,12 +105,15 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 			return engine.Saved{}, err
 		}
 	}
-	stood, err := s.e.isFrozen(ctx, s.g)
-	if err != nil {
+	var err error
+	if s.wasFrozen, err = s.e.isFrozen(ctx, s.g); err != nil {
 		return engine.Saved{}, err
 	}
 	if s.spec.Kind == engine.SaveMemory {
 		_ = s.e.call(ctx, s.g, mounts.CallList, &s.mounts) // sentries of earlier releases lack the call, and have no mounts
+	}
+	if err := s.prepareMemory(ctx); err != nil {
+		return engine.Saved{}, err
 	}
 	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind)
 	if err != nil {
@@ -104,7 +121,7 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 	}
 	saved, err := write(ctx)
 	defer done(err) // after the thaw, so that it adds no downtime
-	if err == nil && s.spec.Hold || err != nil && stood {
+	if err == nil && s.spec.Hold || err != nil && s.wasFrozen {
 		return saved, err
 	}
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), thawTimeout)
@@ -163,34 +180,47 @@ func (s *saveOp) create() error {
 	return nil
 }
 
-// write saves everything and flushes it.
-func (s *saveOp) write(ctx context.Context) (engine.Saved, error) {
+// capture writes everything that must be from one moment.
+func (s *saveOp) capture(ctx context.Context) error {
 	layer := s.spec.Kind == engine.SaveLayer
 	if !layer && s.g.diskBytes() >= minShared && clonable(s.disk, s.pages()) {
 		// A reflink flushes its source. Flushing first shortens the time that the guest is frozen.
 		if err := s.disk.Sync(); err != nil {
-			return engine.Saved{}, fmt.Errorf("flush the guest's disk: %w", err)
+			return fmt.Errorf("flush the guest's disk: %w", err)
 		}
 		s.share = true
 	}
-	if s.spec.Hold || layer { // a layer is written after the sentry is done
+	if s.spec.Hold || layer || s.writer != nil { // a layer or a base is written after the sentry is done
 		if err := s.e.freeze(ctx, s.g); err != nil {
-			return engine.Saved{}, err
+			return err
 		}
 	}
 	if len(s.mounts) > 0 {
 		_ = s.e.call(ctx, s.g, mounts.CallOpenFiles, &s.openFiles) // a sentry of 0.2 does not know the call
 	}
 	s.savedAt = time.Now() // a guest that is not frozen may unlock as soon as it is saved
-	if err := s.requestSave(ctx); err != nil {
+	if err := s.requestSave(ctx); err != nil || s.writer == nil {
+		return err
+	}
+	return s.writeBases(ctx)
+}
+
+// write saves everything and flushes it.
+func (s *saveOp) write(ctx context.Context) (engine.Saved, error) {
+	if err := s.capture(ctx); err != nil {
 		return engine.Saved{}, err
 	}
 	if s.spec.Hold && len(s.mounts) > 0 {
 		s.savedAt, s.holder = time.Now(), s.holdLocks(ctx)
 	}
 	s.diskBytes = s.g.diskBytes()
-	if layer {
+	if s.spec.Kind == engine.SaveLayer {
 		return s.layer()
+	}
+	if !s.spec.Hold && !s.wasFrozen { // the guest need not wait for the flush
+		if err := s.e.thaw(ctx, s.g); err != nil {
+			return engine.Saved{}, err
+		}
 	}
 	return s.complete()
 }
@@ -248,14 +278,18 @@ func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 		args := &runscboot.FSSaveArgs{FilePayload: payload, UseCheckpointGofer: s.served}
 		return s.e.callWith(ctx, s.g, runscboot.ContMgrFSSave, args, nil)
 	}
-	return s.e.callWith(ctx, s.g, runscboot.ContMgrCheckpoint, &control.SaveOpts{
+	opts := &control.SaveOpts{
 		Metadata:                       statefile.CompressionLevelNone.ToMetadata(),
 		AppMFExcludeCommittedZeroPages: true,
 		HavePagesFile:                  true,
 		Resume:                         true, // without it the sentry exits after the save
 		FilePayload:                    payload,
 		UseCheckpointGofer:             s.served,
-	}, nil)
+	}
+	if s.writer != nil {
+		return s.e.callWith(ctx, s.g, mapped.CallSave, opts, &s.omitted)
+	}
+	return s.e.callWith(ctx, s.g, runscboot.ContMgrCheckpoint, opts, nil)
 }
 
 // complete flushes the files and then writes the manifest.
@@ -282,6 +316,9 @@ func (s *saveOp) complete() (engine.Saved, error) {
 		}
 	}
 	saved.Bytes = max(saved.Bytes-s.shared, 0)
+	if s.writer != nil {
+		m.Format, saved.MemoryBytes = formatBases, saved.MemoryBytes+bases.Bytes(s.table.Extents)
+	}
 	if s.spec.Kind != engine.SaveMemory {
 		saved.MemoryBytes = 0
 	}
@@ -311,6 +348,9 @@ func (s *saveOp) flush() ([]uint32, error) {
 }
 
 func (s *saveOp) close() {
+	if s.writer != nil {
+		s.writer.Close()
+	}
 	for _, f := range s.files {
 		_ = f.Close() // already flushed; may be nil
 	}

@@ -318,6 +318,9 @@ func (s *startOp) runGuest(ctx context.Context) error {
 	err := s.killable(ctx, func() error {
 		switch s.from.Kind {
 		case engine.SaveMemory:
+			if err := s.offerBases(ctx); err != nil {
+				return err
+			}
 			return s.sandbox.Restore(&s.conf, s.oci, s.sandbox.ID, s.image(), false, false, nil)
 		case engine.SaveFiles:
 			if err := s.sandbox.StartRoot(&s.conf, s.oci); err != nil {

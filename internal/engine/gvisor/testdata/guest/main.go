@@ -230,6 +230,8 @@ func answer(cmd, arg string) string {
 		return fmt.Sprintf("%d:%d", st.Uid, st.Gid)
 	case "lock": // kind path
 		return fmt.Sprint(lock(strings.Fields(arg)))
+	case "pages":
+		return pages(strings.Fields(arg))
 	case "region":
 		return region(strings.Fields(arg))
 	case "longarg", "secure", "fuse", "pollclosed", "signal":

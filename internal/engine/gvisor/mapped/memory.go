@@ -1,0 +1,185 @@
+package mapped
+
+import (
+	"errors"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"gvisor.dev/gvisor/pkg/sentry/control"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
+	"gvisor.dev/gvisor/pkg/urpc"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+)
+
+// The calls on the sentry's control socket. Sentries before 0.3 have none of them.
+const (
+	CallOffer       = "Restore.Offer"
+	CallDescribe    = "Memory.Describe"
+	CallMappedBytes = "Memory.MappedBytes"
+	CallSave        = "Memory.Save"
+	CallAdopt       = "Memory.Adopt"
+	CallExpire      = "Memory.Expire"
+	CallUnshare     = "Memory.Unshare"
+)
+
+// Offer is a table and its bases, which are open read-only.
+type Offer struct {
+	urpc.FilePayload
+	bases.Table
+
+	// Copy makes a restore copy the pages, and close the bases before the guest runs.
+	Copy bool
+	// Token is that of the Saved from which the table was built. Only Adopt needs it.
+	Token int64
+}
+
+// Restore receives the bases of a checkpoint before gVisor loads it. It is separate from Memory, because a restore resets the control server.
+type Restore struct {
+	offer *Offer
+	set   *baseSet
+}
+
+// Offer opens the bases for Begin.
+func (r *Restore) Offer(o *Offer, _ *struct{}) (err error) {
+	r.offer = o
+	r.set, err = openBases(o)
+	return err
+}
+
+// Checkpointer is gVisor's container manager.
+type Checkpointer interface {
+	Checkpoint(opts *control.SaveOpts, _ *struct{}) error
+}
+
+// Memory is the private memory of the guest's processes. It is safe for concurrent use.
+type Memory struct {
+	k      *kernel.Kernel
+	own    *pgalloc.MemoryFile
+	gvisor Checkpointer
+	// token changes with each save, and before the guest runs again. adopting is held while it must not expire.
+	token    atomic.Int64
+	adopting sync.Mutex
+
+	// mu is held while pmas are rewritten, and guards set.
+	mu  sync.Mutex
+	set *baseSet
+}
+
+// Begin maps the offered bases, if there are any. Preconditions: the kernel is created or loaded, and no task has run.
+func Begin(k *kernel.Kernel, c Checkpointer, r *Restore) (*Memory, error) {
+	m := &Memory{k: k, own: k.MemoryFile(), gvisor: c, set: &baseSet{}}
+	if r.set == nil {
+		return m, nil
+	}
+	_, private := m.detach()
+	accountsOf(m.own).restore(private)
+	if r.set.own = m.own; r.offer.Copy {
+		defer r.set.close()
+		return m, r.set.load(r.offer.Extents)
+	}
+	used, err := m.switchTo(r.set, r.offer.Extents)
+	accountsOf(m.own).commit(used)
+	return m, err
+}
+
+// Description has the sentry's memory file and the names of the guest's bases.
+type Description struct {
+	urpc.FilePayload
+
+	Bases []string
+	// OwnBytes is the guest's memory in that file, and MappedBytes that in the bases.
+	OwnBytes    uint64
+	MappedBytes int64
+}
+
+// Describe returns the sources of the next Save.
+func (m *Memory) Describe(_ *struct{}, d *Description) (err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	d.Files, d.Bases, d.MappedBytes = []*os.File{m.own.File()}, m.set.names, Bytes()
+	d.OwnBytes, err = m.own.TotalUsage()
+	return err
+}
+
+// MappedBytes returns Bytes. It does not wait for a save.
+func (*Memory) MappedBytes(_ *struct{}, n *int64) error {
+	*n = Bytes()
+	return nil
+}
+
+// Saved lists the memory that Save has omitted. Base 0 is the sentry's memory file, and the guest's bases follow.
+type Saved struct {
+	Extents []bases.Extent
+	Token   int64
+}
+
+// Save writes gVisor's checkpoint without the private memory. The caller must keep the guest frozen until it has copied that. It is one
+// call, so that the guest can continue if the caller dies.
+func (m *Memory) Save(opts *control.SaveOpts, out *Saved) error {
+	defer m.pause()()
+	shared, private := m.detach() // gVisor cannot save other files than its own
+	defer m.attach(shared)
+	defer accountsOf(m.own).hide(private)()
+	for _, e := range private {
+		bases.Cut(shared, e.Span, func(part bases.Extent) {
+			part.Base++
+			out.Extents = append(out.Extents, part)
+		})
+	}
+	out.Token = m.token.Add(1)
+	return m.gvisor.Checkpoint(opts, nil)
+}
+
+// Adopt moves a guest onto the bases of its last save, and frees its own copy of those pages. After an error, the guest is unchanged.
+func (m *Memory) Adopt(o *Offer, _ *struct{}) error {
+	m.adopting.Lock()
+	defer m.adopting.Unlock()
+	if o.Token != m.token.Load() || !m.k.IsPaused() {
+		return errors.New("the guest may have run since it was saved")
+	}
+	defer m.pause()()
+	next, err := openBases(o)
+	if err != nil {
+		return err
+	}
+	next.own = m.own
+	used, err := m.switchTo(next, o.Extents)
+	for _, e := range used {
+		m.own.Decommit(fileRange(e.Span))
+	}
+	accountsOf(m.own).commit(used)
+	return err
+}
+
+// Expire invalidates the token of the last save. It must precede a thaw, because an abandoned Adopt may still be on its way.
+func (m *Memory) Expire(_, _ *struct{}) error {
+	m.adopting.Lock()
+	defer m.adopting.Unlock()
+	m.token.Add(1)
+	return nil
+}
+
+// Unshare copies the pages in bases into the sentry's memory file. gVisor can then save the guest on its own.
+func (m *Memory) Unshare(_, _ *struct{}) error {
+	defer m.pause()()
+	shared, _ := m.detach()
+	if err := m.set.load(shared); err != nil {
+		m.attach(shared)
+		return err
+	}
+	m.replaceSet(&baseSet{})
+	return nil
+}
+
+// pause locks mu and stops all tasks.
+func (m *Memory) pause() (resume func()) {
+	m.mu.Lock()
+	m.k.Pause()
+	return func() {
+		m.k.Unpause()
+		m.mu.Unlock()
+	}
+}

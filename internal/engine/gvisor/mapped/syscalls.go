@@ -1,0 +1,79 @@
+package mapped
+
+import (
+	"sort"
+
+	"gvisor.dev/gvisor/pkg/abi/linux"
+	"gvisor.dev/gvisor/pkg/hostarch"
+	"gvisor.dev/gvisor/pkg/sentry/arch"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+)
+
+// Install wraps system calls. It must precede the creation of the kernel.
+func Install() {
+	compat.WrapNamed(separateProtections, "mprotect")
+	compat.WrapNamed(countBases, "sysinfo")
+}
+
+// setReadOnly records whether the mapping of a copy-on-write pma is read-only.
+//
+// Such a pma is never writable, so gVisor would merge it with a neighbor whose mapping is. A write to the neighbor would then copy both,
+// and make both writable. gVisor does not merge pmas whose huge differs, and otherwise uses that field only to choose how it frees pages.
+func (p *pma) setReadOnly(readOnly bool) { p.huge = readOnly }
+
+// separateProtections marks the pmas before mprotect can merge them, so that no other thread ever sees them merged.
+func separateProtections(call kernel.SyscallFn) kernel.SyscallFn {
+	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		start := hostarch.UntaggedUserAddr(args[0].Pointer())
+		end, ok := (start + hostarch.Addr(args[1].Uint64())).RoundUp()
+		if !ok || end <= start || !start.IsPageAligned() {
+			return call(t, n, args)
+		}
+		s := spaceOf(t.MemoryManager())
+		serial := s.outerLock() // another mprotect would merge by marks that are not true yet
+		serial.Lock()
+		defer serial.Unlock()
+		s.mark(s.mappedPrefix(hostarch.AddrRange{Start: start, End: end}), args[2].Int()&linux.PROT_WRITE == 0)
+		return call(t, n, args)
+	}
+}
+
+// mappedPrefix returns the part of a range before its first unmapped page, at which mprotect stops.
+func (s space) mappedPrefix(r hostarch.AddrRange) hostarch.AddrRange {
+	hasGap := func(r hostarch.AddrRange) bool { return s.mm.VirtualMemorySizeRange(r) < uint64(r.Length()) }
+	if !hasGap(r) {
+		return r
+	}
+	prefix := func(pages int) hostarch.AddrRange {
+		return hostarch.AddrRange{Start: r.Start, End: r.Start + hostarch.Addr(pages)*hostarch.PageSize}
+	}
+	return prefix(sort.Search(int(r.Length()/hostarch.PageSize), func(i int) bool { return hasGap(prefix(i + 1)) }))
+}
+
+func (s space) mark(r hostarch.AddrRange, readOnly bool) {
+	s.Lock()
+	defer s.Unlock()
+	for seg := firstPMA(s.pmas, r.Start); seg.node != nil && pmaStart(seg) < r.End; seg = nextPMA(seg) {
+		if p := pmaAt(seg); p.private && p.needCOW {
+			seg = isolatePMA(s.pmas, seg, r)
+			pmaAt(seg).setReadOnly(readOnly)
+		}
+	}
+}
+
+// countBases subtracts the memory in bases from the free memory that sysinfo reports.
+func countBases(call kernel.SyscallFn) kernel.SyscallFn {
+	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		result, control, err := call(t, n, args)
+		if used := Bytes(); err == nil && used > 0 {
+			var info linux.Sysinfo
+			if _, err = info.CopyIn(t, args[0].Pointer()); err == nil {
+				info.FreeRAM -= min(info.FreeRAM, uint64(used))
+				_, err = info.CopyOut(t, args[0].Pointer())
+			}
+		}
+		return result, control, err
+	}
+}
