@@ -36,6 +36,8 @@ type Status struct {
 	// Backup is set for cluster administrators. RestorePending is true for them from a restore until [Client.FinishRestore].
 	Backup         *BackupStatus `json:"backup,omitempty"`
 	RestorePending bool          `json:"restore_pending,omitempty"`
+	// UpgradePending is true for them while sandboxes share no memory, because the cluster stays compatible with an older release.
+	UpgradePending bool `json:"upgrade_pending,omitempty"`
 	// Member is set on a host that has joined a cluster. All other fields then describe only that host.
 	Member *Membership `json:"member,omitempty"`
 }

@@ -139,7 +139,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 	cfg := server.Config{
 		Templates: st, Nodes: st, Settings: st, Policies: st, Projects: st, Volumes: st, Networks: st, VMs: st, Workshops: st, Users: st,
 		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Members: st, Tokens: st, Presences: st, Keys: keyring{st},
-		Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
+		Formats: st, Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
 		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
 		VMSSHAddress: d.sshGatewayAddress(), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
 		Provider: d.provider(), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),

@@ -31,7 +31,7 @@ func (d upgrades) newAgent() *upgrade.Agent {
 // relay returns the relay of a control plane, which reaches the agents of all hosts.
 func (d upgrades) relay(s *serverRole) upgrade.Relay {
 	agent := d.newAgent()
-	return upgrade.Relay{Hosts: s.upgradeHosts, Audit: s.files.audit.Add, Client: func(h upgrade.Host) *http.Client {
+	return upgrade.Relay{Hosts: s.upgradeHosts, Finish: s.Nodes.FinishUpgrade, Audit: s.files.audit.Add, Client: func(h upgrade.Host) *http.Client {
 		switch {
 		case h.Role != types.RoleServer:
 			return s.cluster.hub.BulkClient(types.Member{Role: h.Role, ID: h.ID})

@@ -116,6 +116,9 @@ func backupRows(w io.Writer, st *client.Status) {
 	if st.Backup.Error != "" {
 		command.Row(w, "", "scheduled backups fail: "+st.Backup.Error)
 	}
+	if st.UpgradePending {
+		command.Row(w, "upgrade", "pending: sandboxes share no memory until you run `cloister upgrade --finish`")
+	}
 	if st.RestorePending {
 		command.Row(w, "restore", "pending: run `cloister restore finish`")
 	}

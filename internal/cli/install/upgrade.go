@@ -24,6 +24,7 @@ type upgradeFlags struct {
 	to            string
 	yes, dryRun   bool
 	noBackup      bool
+	finish        bool
 	healthTimeout time.Duration
 }
 
@@ -50,7 +51,7 @@ func (ic commands) upgradeCommand() *cobra.Command {
 			"interrupt the command, and run it again to continue.\n\n" +
 			"The plan names the hosts that you must upgrade in another way. The command upgrades the others, and\n" +
 			"then exits with code 6.",
-		Example: "  sudo cloister upgrade --to ./cloister --dry-run\n  sudo cloister upgrade --to ./cloister",
+		Example: "  sudo cloister upgrade --to ./cloister --dry-run\n  sudo cloister upgrade --to ./cloister\n  sudo cloister upgrade --finish",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE:    func(c *cobra.Command, _ []string) error { return ic.runUpgrade(c.Context(), &f) },
 	}
@@ -59,7 +60,10 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt")
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
 	healthTimeoutFlag(c, &f.healthTimeout)
-	_ = c.MarkFlagRequired("to") // defined above
+	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint format, which rules out a downgrade")
+	c.MarkFlagsOneRequired("to", "finish")
+	c.MarkFlagsMutuallyExclusive("finish", "to")
+	c.MarkFlagsMutuallyExclusive("finish", "dry-run")
 	return c
 }
 
@@ -112,6 +116,9 @@ func (r *upgradeReport) rows(w io.Writer, verb string) {
 func (ic commands) runUpgrade(ctx context.Context, f *upgradeFlags) error {
 	if err := errors.Join(checkHealthTimeout(f.healthTimeout), ic.checkRootOnServer()); err != nil {
 		return err
+	}
+	if f.finish {
+		return ic.finishUpgrade(ctx)
 	}
 	to, err := upgrade.Inspect(ctx, f.to)
 	if err != nil {
@@ -185,4 +192,13 @@ func (ic commands) checkRootOnServer() error {
 		return &command.StateError{Err: fmt.Errorf("this host is a %s: %s", is.Role, where)}
 	}
 	return nil
+}
+
+func (ic commands) finishUpgrade(ctx context.Context) error {
+	if err := upgrade.Finish(ctx, ic.Target.DataDir); err != nil {
+		return err
+	}
+	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat}, func(w io.Writer) {
+		command.Row(w, "the upgrade is finished: new checkpoints share memory")
+	})
 }

@@ -29,13 +29,17 @@ type Relay struct {
 	Hosts func(context.Context) ([]Host, error)
 	// Client returns a client whose requests go to a host's daemon.
 	Client func(Host) *http.Client
+	// Finish raises the cluster's formats.
+	Finish func(context.Context) error
 	// Audit records each request that changes a host.
 	Audit func(audit.Record)
 }
 
 // Handle adds the relay's routes to mux.
 func (rl Relay) Handle(mux *http.ServeMux) {
-	for pattern, serve := range map[string]func(*http.Request) (any, error){"GET " + hostsPath: rl.list, hostsPath + "/{role}/{id}": rl.forward} {
+	for pattern, serve := range map[string]func(*http.Request) (any, error){
+		"GET " + hostsPath: rl.list, hostsPath + "/{role}/{id}": rl.forward, "POST " + finishPath: rl.finish,
+	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			out, err := serve(r)
 			if err != nil {

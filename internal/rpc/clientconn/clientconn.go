@@ -105,8 +105,8 @@ func (c *Conn) viewOnlyMessage(what string) string {
 	return "this API key may view " + what + " but not use them: that requires a key with the role sandboxes"
 }
 
-// guest returns the base URL of a port inside a sandbox.
-func (c *Conn) guest(ctx context.Context, id string, port int) (string, error) {
+// PortURL returns the base URL of a port inside a sandbox.
+func (c *Conn) PortURL(ctx context.Context, id string, port int) (string, error) {
 	if c.proxy == "" {
 		st, err := c.API.GetStatus(ctx)
 		if err != nil {

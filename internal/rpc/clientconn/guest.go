@@ -64,7 +64,7 @@ func (c *Conn) Open(ctx context.Context, s client.Sandbox, user string) (*Guest,
 	if s.Secure && s.AccessToken == "" {
 		return nil, errdefs.Deniedf("%s", c.viewOnlyMessage("sandboxes"))
 	}
-	base, err := c.guest(ctx, s.ID, guestPort)
+	base, err := c.PortURL(ctx, s.ID, guestPort)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ package nodes
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -37,6 +38,8 @@ type Config struct {
 	Policies PolicyRecords
 	// EgressCA returns the certificate that sandboxes with header injection must trust.
 	EgressCA func(context.Context) (string, error)
+	// Formats is nil on a standalone node.
+	Formats FormatRecords
 }
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
@@ -57,6 +60,7 @@ type Manager struct {
 	policies PolicyRecords
 	drains   *drains
 	egressCA func(context.Context) (string, error)
+	format   format
 }
 
 // New returns a node manager. It activates the stored scheduling policy, if there is one.
@@ -65,8 +69,9 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
 		egressCA: cfg.EgressCA,
+		format:   format{records: cfg.Formats},
 	}
-	return ns, ns.loadPolicy(ctx)
+	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadFormat(ctx))
 }
 
 // Run checks heartbeats and runs drains until ctx is done.

@@ -47,6 +47,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	}
 	now := time.Now()
 	n, epoch := ns.cluster.Nodes.Register(n, slices.Concat(req.GetImageDigests(), req.GetCheckpointIds()), now)
+	ns.updateFormat(0)
 	if err := ns.records.PutNode(ctx, n); err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("record node %s: %w", n.ID, err))
 	}
@@ -163,6 +164,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
+		CheckpointFormat: ns.format.current(),
 	}
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
 	return resp, nil

@@ -122,7 +122,7 @@ type Overview struct {
 func (m *Manager) List(ctx context.Context) (Overview, error) {
 	all, err := m.list(ctx)
 	if err == nil && m.cfg.Leader != nil {
-		all.Warnings = append(all.Warnings, m.outdatedNodes(time.Now())...)
+		all.Warnings = append(all.Warnings, m.outdatedNodes()...)
 	}
 	return all, err
 }

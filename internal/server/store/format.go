@@ -52,3 +52,15 @@ func (s *Store) BeginEra(ctx context.Context, now time.Time) (int64, error) {
 	_, err = s.counters().put(ctx, "era", era)
 	return era, err
 }
+
+// CheckpointFormat returns the newest checkpoint format that the cluster may write.
+func (s *Store) CheckpointFormat(ctx context.Context) (int64, error) {
+	r, err := orNone(s.counters().get(ctx, "checkpoint-format"))
+	return max(r.Value, 1), err
+}
+
+// SetCheckpointFormat stores that format.
+func (s *Store) SetCheckpointFormat(ctx context.Context, format int64) error {
+	_, err := s.counters().put(ctx, "checkpoint-format", format)
+	return err
+}

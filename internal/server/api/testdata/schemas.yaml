@@ -840,6 +840,7 @@ Status:
   sandboxes_here: Number of sandboxes by state in the request's project, if sandboxes covers all projects.
   behind: Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded.
   backup: Only for cluster administrators.
+  upgrade_pending: Sandboxes share no memory until `cloister upgrade --finish`. Only for cluster administrators.
   restore_pending: A restore is not finished. Only for cluster administrators.
 
 StepDown:

@@ -8,6 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
+	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 )
 
@@ -15,12 +16,13 @@ import (
 type statusHandler struct {
 	sandboxes *sandboxes.Manager
 	cluster   *cluster.Cluster
+	nodes     *nodes.Manager
 	// backups is nil on a node.
 	backups server.Backups
 }
 
 func statusRoutes(s *server.Server) []httpio.Route {
-	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, backups: s.Backups}
+	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, nodes: s.Nodes, backups: s.Backups}
 	return httpio.Group("Status", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/openapi.json", Handle: serveOpenAPI, Permission: rbac.ViewProject,
@@ -47,6 +49,7 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if h.backups != nil && httpio.CallerOf(r).Rights.May("/v1/restore", "") { // cluster administrators
 		last := h.backups.Status()
 		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error}, h.cluster.Restoring.Load()
+		out.UpgradePending = h.nodes.UpgradePending()
 	}
 	return httpio.JSON(w, http.StatusOK, out)
 }

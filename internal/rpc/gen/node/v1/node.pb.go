@@ -783,8 +783,10 @@ type ReportResponse struct {
 	// The revocation list that replaces the node's. It is set only if its version differs from the node's.
 	RefusalsVersion string     `protobuf:"bytes,4,opt,name=refusals_version,json=refusalsVersion,proto3" json:"refusals_version,omitempty"`
 	Refusals        []*Refusal `protobuf:"bytes,5,rep,name=refusals,proto3" json:"refusals,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The newest checkpoint format that the node may write. 0 means 1.
+	CheckpointFormat int64 `protobuf:"varint,6,opt,name=checkpoint_format,json=checkpointFormat,proto3" json:"checkpoint_format,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -850,6 +852,13 @@ func (x *ReportResponse) GetRefusals() []*Refusal {
 		return x.Refusals
 	}
 	return nil
+}
+
+func (x *ReportResponse) GetCheckpointFormat() int64 {
+	if x != nil {
+		return x.CheckpointFormat
+	}
+	return 0
 }
 
 var File_node_v1_node_proto protoreflect.FileDescriptor
@@ -930,13 +939,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12+\n" +
 	"\asandbox\x18\x04 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\xef\x01\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\"\x9c\x02\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x123\n" +
 	"\adecides\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\adecides\x12)\n" +
 	"\x10refusals_version\x18\x04 \x01(\tR\x0frefusalsVersion\x12,\n" +
-	"\brefusals\x18\x05 \x03(\v2\x10.node.v1.RefusalR\brefusals2\x89\x01\n" +
+	"\brefusals\x18\x05 \x03(\v2\x10.node.v1.RefusalR\brefusals\x12+\n" +
+	"\x11checkpoint_format\x18\x06 \x01(\x03R\x10checkpointFormat2\x89\x01\n" +
 	"\vNodeService\x12?\n" +
 	"\bRegister\x12\x18.node.v1.RegisterRequest\x1a\x19.node.v1.RegisterResponse\x129\n" +
 	"\x06Report\x12\x16.node.v1.ReportRequest\x1a\x17.node.v1.ReportResponseBBZ@github.com/cloister-dev/cloister/internal/rpc/gen/node/v1;nodev1b\x06proto3"
