@@ -155,7 +155,7 @@ func fullSuites() []suite {
 			name: "upgrade", tier: tierFull, packages: []string{"test/hosts", "test/hosts/systemd"}, weight: 2, timeout: 20 * time.Minute,
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
-				"TestInstallRollsBack", "TestInstallRollsBackUnits",
+				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish",
 			},
 		},
 		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},

@@ -35,7 +35,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 	if err != nil {
 		return checkpoint.Manifest{}, err
 	}
-	spec.Dir = st.Dir()
+	spec.Dir, spec.Incremental = st.Dir(), sv.guests.incremental.Load()
 	saved, err := sv.guests.engine.Save(ctx, in.id, spec)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

@@ -44,7 +44,7 @@ func (s *samples) add(st *engine.Stats, started time.Time, limit types.Resources
 		percent = min(100*float64(used)/float64(since), float64(limit.MilliCPU)/10)
 	}
 	s.lastAt, s.lastCPU = st.Time, st.CPUTime
-	p := point{st.Time.UnixMilli(), st.MemoryBytes, st.CacheBytes, st.DiskBytes, float32(percent)}
+	p := point{st.Time.UnixMilli(), st.MemoryBytes + st.MappedBytes, st.CacheBytes, st.DiskBytes, float32(percent)}
 	if len(s.points) < most {
 		s.points = append(s.points, p)
 		return

@@ -24,15 +24,16 @@ type guests struct {
 	*registry
 	hooks guestHooks
 
-	engine     engine.Engine
-	network    network
-	dial       func(ctx context.Context, network, address string) (net.Conn, error)
-	limiter    *startLimiter
-	volumes    *volume.Manager
-	secret     atomic.Pointer[[]byte] // nil until it is known
-	egressCA   atomic.Value           // the certificate as a PEM string, once it is known
-	sentryPool warmpool.SentryPool
-	used       *cputime.Meter
+	engine      engine.Engine
+	network     network
+	dial        func(ctx context.Context, network, address string) (net.Conn, error)
+	limiter     *startLimiter
+	volumes     *volume.Manager
+	secret      atomic.Pointer[[]byte] // nil until it is known
+	incremental atomic.Bool            // the server allows checkpoints with shared files
+	egressCA    atomic.Value           // the certificate as a PEM string, once it is known
+	sentryPool  warmpool.SentryPool
+	used        *cputime.Meter
 	// sentries may be nil.
 	sentries sentries
 }
@@ -90,7 +91,8 @@ func (gs *guests) boot(ctx context.Context, in *instance) (*guestConn, error) {
 		return nil, err
 	}
 	defer from.Release()
-	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir}); err != nil {
+	copied := !r.Warm && from.Manifest.MustCopyFor(r.Project) // only the checkpoint's own project claims such warm sandboxes
+	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir, CopyMemory: copied}); err != nil {
 		return nil, err
 	}
 	g, err := gs.awaitGuest(ctx, in)

@@ -103,7 +103,8 @@ func (im *Import) open() error {
 	return nil
 }
 
-// Begin sets the checkpoint's header. ErrConflict means that the partial data belongs to a different checkpoint, and Reset discards it.
+// Begin sets the checkpoint's header, and links the shared files that the node has. Next skips those.
+// ErrConflict means that the partial data belongs to a different checkpoint, and Reset discards it.
 // ErrUnavailable means that the disk has too little space.
 func (im *Import) Begin(head *Head) error {
 	if head.Manifest.ID != im.id {
@@ -116,7 +117,7 @@ func (im *Import) Begin(head *Head) error {
 		im.head = head
 		return nil
 	}
-	if err := im.checkSpace(head); err != nil {
+	if err := im.checkSpace(head.Manifest.Bytes - im.linkShared(&head.Manifest)); err != nil {
 		return err
 	}
 	raw, err := json.Marshal(head)
@@ -131,14 +132,14 @@ func (im *Import) Begin(head *Head) error {
 }
 
 // checkSpace rejects a checkpoint that does not fit on the disk, before the disk fills up.
-func (im *Import) checkSpace(head *Head) error {
+func (im *Import) checkSpace(bytes int64) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(im.path(), &st); err != nil {
 		return fmt.Errorf("get checkpoint %s: %w", im.id, err)
 	}
-	if free := int64(st.Bavail) * st.Bsize; free < head.Manifest.Bytes+spareBytes { //nolint:gosec // far below 2^63
+	if free := int64(st.Bavail) * st.Bsize; free < bytes+spareBytes { //nolint:gosec // far below 2^63
 		return fmt.Errorf("%w: the disk has %d MiB left: checkpoint %s needs %d MiB, and %d MiB must stay free: %w", errdefs.ErrUnavailable,
-			free>>20, im.id, head.Manifest.Bytes>>20, spareBytes>>20, unix.ENOSPC)
+			free>>20, im.id, bytes>>20, spareBytes>>20, unix.ENOSPC)
 	}
 	return nil
 }

@@ -50,6 +50,8 @@ type Manifest struct {
 	Origin string `json:"origin,omitempty"`
 	// Files has the size in bytes of each file of the engine; Commit sets it.
 	Files map[string]int64 `json:"files"`
+	// SharedBytes has the part of Bytes in each file that other checkpoints may have too (see engine.IsShared). Commit sets it.
+	SharedBytes map[string]int64 `json:"shared_bytes,omitempty"`
 }
 
 // CheckID returns ErrInvalid unless id has 1 to 64 characters of a-z, 0-9 and '-'.

@@ -180,6 +180,9 @@ func (st *Staging) complete(m *Manifest) error {
 	if m.Files, bytes, err = measure(st.Dir()); err != nil {
 		return err
 	}
+	if m.SharedBytes, err = measureShared(st.Dir(), m.Files); err != nil {
+		return err
+	}
 	if m.Bytes <= 0 {
 		m.Bytes = bytes
 	}
@@ -251,9 +254,16 @@ func (s *Store) Bytes() int64 {
 	sum := int64(0)
 	for _, e := range s.entries {
 		origin := cmp.Or(e.manifest.Origin, e.manifest.ID)
-		if !counted[origin] {
-			counted[origin] = true
-			sum += e.manifest.Bytes
+		if counted[origin] {
+			continue
+		}
+		counted[origin] = true
+		sum += e.manifest.Bytes
+		for name, bytes := range e.manifest.SharedBytes {
+			if counted[name] {
+				sum -= bytes
+			}
+			counted[name] = true
 		}
 	}
 	return sum

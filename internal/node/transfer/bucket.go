@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
@@ -82,7 +84,8 @@ func (b *bucketOrigin) openCheckpoint(ctx context.Context, id string, at checkpo
 		return nil, nil, err
 	}
 	c := &chain{from: at.Frames, open: func(name string, from int64) (io.ReadCloser, error) {
-		body, err := b.store.Get(ctx, bucketSave(id, "files/"+name), from, b.keys[id])
+		object, key := b.object(&head.Manifest, name)
+		body, err := b.store.Get(ctx, object, from, key)
 		if err != nil {
 			return nil, err
 		}
@@ -195,14 +198,14 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 	if err != nil {
 		return moved, err
 	}
-	for _, name := range held.Manifest.Names() {
+	for _, name := range slices.DeleteFunc(held.Manifest.Names(), engine.IsShared) {
 		n, err := b.putFile(ctx, held, name)
 		moved += n
 		if err != nil {
 			return moved, err
 		}
 	}
-	// A concurrent Unstore may have deleted the image or the sentry without seeing this checkpoint.
+	// A concurrent Unstore may have deleted a shared object without seeing this checkpoint.
 	n, err := t.storeShared(ctx, b, held)
 	moved += n
 	if err != nil {
@@ -219,12 +222,16 @@ func (b *bucketOrigin) putDocument(ctx context.Context, of, name string, v any) 
 	return b.store.Put(ctx, name, bytes.NewReader(raw), int64(len(raw)), b.keys[of])
 }
 
-// storeShared writes a checkpoint's image and sentry to the bucket. Other checkpoints may share them.
+// storeShared writes a checkpoint's image, sentry and shared files to the bucket. Other checkpoints may share them.
 func (t *Transfers) storeShared(ctx context.Context, b *bucketOrigin, held *checkpoint.Held) (moved int64, err error) {
 	if moved, err = t.storeImage(ctx, b, held.Manifest.ImageDigest); err != nil {
 		return moved, err
 	}
 	n, err := t.storeSentry(ctx, held)
+	if moved += n; err != nil {
+		return moved, err
+	}
+	n, err = b.putShared(ctx, held)
 	return moved + n, err
 }
 
@@ -247,7 +254,7 @@ func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest stri
 
 // putFile writes the frames of a checkpoint's file to the bucket.
 func (b *bucketOrigin) putFile(ctx context.Context, held *checkpoint.Held, name string) (moved int64, err error) {
-	to, key := bucketSave(held.Manifest.ID, "files/"+name), b.keys[held.Manifest.ID]
+	to, key := b.object(&held.Manifest, name)
 	if held.Manifest.Files[name] <= smallFile {
 		var buf bytes.Buffer
 		if err := held.Send(ctx, &buf, name, 0); err != nil {
@@ -284,7 +291,7 @@ func (c *Counter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Unstore deletes a checkpoint from the bucket, and its image and sentry if no other checkpoint needs them. It is idempotent, so a failed
+// Unstore deletes a checkpoint from the bucket, and its shared objects if no other checkpoint needs them. It is idempotent, so a failed
 // call can be retried.
 func (t *Transfers) Unstore(ctx context.Context, id string) error {
 	if err := t.needBucket(); err != nil {
@@ -296,22 +303,30 @@ func (t *Transfers) Unstore(ctx context.Context, id string) error {
 	if err := t.removeAll(ctx, bucketSave(id, "files/")); err != nil {
 		return err
 	}
-	names, err := t.cfg.Bucket.List(ctx, "images/")
+	if err := errors.Join(t.unuseAll(ctx, id, bucketShared, bucketFrames), t.unuseAll(ctx, id, "images/", bucketRecord, bucketRootfs)); err != nil {
+		return err
+	}
+	return t.unstoreSentries(ctx)
+}
+
+// unuseAll drops a checkpoint's references below a prefix.
+func (t *Transfers) unuseAll(ctx context.Context, id, prefix string, objects ...string) error {
+	names, err := t.cfg.Bucket.List(ctx, prefix)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		if dir, ok := strings.CutSuffix(name, "/uses/"+id); ok {
-			if err := t.unuse(ctx, dir, name); err != nil {
+			if err := t.unuse(ctx, dir, name, objects); err != nil {
 				return err
 			}
 		}
 	}
-	return t.unstoreSentries(ctx)
+	return nil
 }
 
-// unuse drops a checkpoint's reference to an image in the bucket, and deletes the image after the last one.
-func (t *Transfers) unuse(ctx context.Context, dir, use string) error {
+// unuse drops a checkpoint's reference to a directory, and deletes its objects in order after the last one.
+func (t *Transfers) unuse(ctx context.Context, dir, use string, objects []string) error {
 	if err := t.cfg.Bucket.Remove(ctx, use); err != nil {
 		return err
 	}
@@ -319,10 +334,12 @@ func (t *Transfers) unuse(ctx context.Context, dir, use string) error {
 	if err != nil || len(users) > 0 {
 		return err
 	}
-	if err := t.cfg.Bucket.Remove(ctx, dir+"/"+bucketRecord); err != nil {
-		return err
+	for _, name := range objects {
+		if err := t.cfg.Bucket.Remove(ctx, dir+"/"+name); err != nil {
+			return err
+		}
 	}
-	return t.cfg.Bucket.Remove(ctx, dir+"/"+bucketRootfs)
+	return nil
 }
 
 func (t *Transfers) removeAll(ctx context.Context, prefix string) error {

@@ -240,45 +240,45 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 	return moved + n, nil
 }
 
-// receiveFrom downloads the rest of a checkpoint from one source.
+// receiveFrom downloads the rest of a checkpoint from one source. It sends a new request to skip files that the node has.
 func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string) (moved int64, err error) {
-	for again := true; ; again = false {
+	for mayReset := true; ; mayReset = false {
 		at, more, err := im.Next(ctx)
 		if err != nil || !more {
-			return 0, err
+			return moved, err
 		}
 		head, body, err := o.openCheckpoint(ctx, id, at)
 		if err != nil {
-			return 0, err
-		}
-		err = im.Begin(head)
-		if err == nil {
-			moved, err = receiveAll(ctx, im, body)
-			_ = body.Close() // read-only
 			return moved, err
 		}
-		_ = body.Close() // not needed
-		if !again || !errors.Is(err, errdefs.ErrConflict) {
-			return 0, err
+		var n int64
+		if err = im.Begin(head); err == nil {
+			n, err = receiveFiles(ctx, im, body, at.File)
+		} else if mayReset && errors.Is(err, errdefs.ErrConflict) {
+			err = im.Reset()
 		}
-		if err := im.Reset(); err != nil {
-			return 0, err
+		_ = body.Close() // read-only
+		if moved += n; err != nil {
+			return moved, err
 		}
 	}
 }
 
-func receiveAll(ctx context.Context, im *checkpoint.Import, body io.Reader) (moved int64, err error) {
-	for {
-		_, more, err := im.Next(ctx)
-		if err != nil || !more {
+// receiveFiles reads a stream that starts at a file, up to the first file that the import does not need.
+func receiveFiles(ctx context.Context, im *checkpoint.Import, body io.Reader, first string) (moved int64, err error) {
+	for _, name := range im.Head().Manifest.Names() {
+		if name < first {
+			continue
+		}
+		if at, _, err := im.Next(ctx); err != nil || at.File != name {
 			return moved, err
 		}
 		n, err := im.Receive(ctx, body)
-		moved += n
-		if err != nil {
+		if moved += n; err != nil {
 			return moved, err
 		}
 	}
+	return moved, nil
 }
 
 func discardIf(yes bool, discard func() error) error {

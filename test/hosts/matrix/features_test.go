@@ -17,7 +17,31 @@ const (
 
 // features returns new columns, each with its own state. They are checked in this order; the last one pauses the sandbox.
 func features() []feature {
-	return []feature{manyFiles(), withVolume(), withLock(), inNetwork(), outboundRules(), injectedHeaders(), closedPorts(), tokens(), quota(), attachedCommand(), idleTimeout()}
+	return []feature{mappedMemory(), manyFiles(), withVolume(), withLock(), inNetwork(), outboundRules(), injectedHeaders(), closedPorts(), tokens(), quota(), attachedCommand(), idleTimeout()}
+}
+
+// mappedMemory pauses and resumes the sandbox once, so that its memory is in the files of a deleted checkpoint.
+func mappedMemory() feature {
+	return feature{
+		name: "mapped memory",
+		setup: func(t *testing.T, s *subject) {
+			t.Helper()
+			s.want(t, "fill", "pages", "")
+			_, err := s.api.PauseSandbox(t.Context(), s.ID, "")
+			if err == nil {
+				_, err = s.api.ResumeSandbox(t.Context(), s.ID, client.ResumeSandboxRequest{TimeoutSeconds: int64(s.request.Timeout)})
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		},
+		check: func(t *testing.T, _, result *subject, e effect) {
+			t.Helper()
+			if e != deleted {
+				result.want(t, "filled", "pages", "true")
+			}
+		},
+	}
 }
 
 func manyFiles() feature {

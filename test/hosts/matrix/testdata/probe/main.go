@@ -2,6 +2,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,7 @@ var (
 	connection atomic.Value // "open" or "closed"
 	gate       = make(chan struct{})
 	waiting    atomic.Int64
+	memory     []byte
 )
 
 func main() {
@@ -36,6 +38,8 @@ func main() {
 		"count":      countFiles,
 		"write":      func(path string) (any, error) { return "", os.WriteFile(path, []byte("kept"), 0o644) },
 		"read":       func(path string) (any, error) { text, err := os.ReadFile(path); return string(text), err },
+		"fill":       func(text string) (any, error) { memory = bytes.Repeat([]byte(text), 4<<20); return "", nil },
+		"filled":     func(text string) (any, error) { return bytes.Count(memory, []byte(text)) == 4<<20, nil },
 		"lock":       lock,
 		"connect":    connect,
 		"fetch":      fetch,

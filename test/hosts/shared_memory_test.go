@@ -1,0 +1,106 @@
+package hosts_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// mappedFiles returns the names of the checkpoint files that a sandbox maps.
+func mappedFiles(m *harness.Machine, id string) []string {
+	names, _ := filepath.Glob(filepath.Join(m.DataDir(), "node", "gvisor", id, "base-*"))
+	for i := range names {
+		names[i] = filepath.Base(names[i])
+	}
+	return names
+}
+
+func mustRun(t *testing.T, m *harness.Machine, args ...string) string {
+	t.Helper()
+	out, code := try(t, m, args...)
+	if code != 0 {
+		t.Fatalf("%q on %s: exit code %d, %s", args, m.Name, code, out)
+	}
+	return out
+}
+
+// TestSharedMemory starts sandboxes of two projects from published snapshots, on another node than their source.
+func TestSharedMemory(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}})
+	api, node := c.Client(), c.Nodes[0]
+	source := pinnedSandbox(t, c, "", c.Server)
+	work(t, c, c.Server, source.ID)
+	mustRun(t, c.Server, "project", "create", "other")
+	mustRun(t, c.Server, "node", "cordon", c.Server.Name)
+	for generation := 1; generation <= 2; generation++ {
+		saved, err := api.CreateSnapshot(t.Context(), source.ID, client.CreateSnapshotRequest{})
+		if err == nil {
+			_, err = api.SetTemplatePublic(t.Context(), saved.TemplateID, true)
+		}
+		files := mappedFiles(c.Server, source.ID)
+		if err != nil || len(files) != generation || saved.Bytes < workloadMiB<<20 {
+			t.Fatalf("snapshot %d has %d bytes, and its source maps %q: %v", generation, saved.Bytes, files, err)
+		}
+		for _, project := range []string{"default", "other"} {
+			clone, err := api.WithProject(project).CreateSandbox(t.Context(), client.CreateSandboxRequest{Template: saved.TemplateID})
+			if err != nil {
+				t.Fatal(err)
+			}
+			awaitWork(t, c.Server, clone.ID)
+			if project == "other" && generation > 1 {
+				files = nil // the older file has pages that the source has overwritten
+			}
+			if got := mappedFiles(node, clone.ID); !slices.Equal(got, files) {
+				t.Errorf("a sandbox of project %s from snapshot %d maps %q, want %q", project, generation, got, files)
+			}
+		}
+	}
+	since := time.Now()
+	c.Wait("the source's metrics to count mapped memory", func(ctx context.Context) bool {
+		all, _ := api.GetSandboxMetrics(ctx, source.ID, since, time.Time{})
+		return len(all) > 0 && all[0].MemoryUsedBytes > workloadMiB<<20
+	})
+}
+
+// TestUpgradeFinish checks that the last release reads this one's checkpoints until the upgrade is finished.
+func TestUpgradeFinish(t *testing.T) {
+	old := harness.Release(t, harness.Release02)
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}, Program: old})
+	server, node := c.Server, c.Nodes[0]
+	box := pinnedSandbox(t, c, "", server)
+	work(t, c, server, box.ID)
+	pauseAcross := func(program string, hosts ...*harness.Machine) {
+		t.Helper()
+		mustRun(t, server, "sandbox", "pause", box.ID)
+		for _, m := range hosts {
+			m.Signal(os.Interrupt)
+			m.Use(program)
+			m.Again()
+		}
+		persist(t, func(ctx context.Context) (client.Sandbox, error) {
+			return c.Client().ResumeSandbox(ctx, box.ID, client.ResumeSandboxRequest{TimeoutSeconds: 600})
+		})
+		awaitWork(t, server, box.ID)
+	}
+	pauseAcross(harness.Binary(t), server, node)
+	hasAll(t, mustRun(t, server, "status"), 0, 0, "cloister upgrade --finish")
+	pauseAcross(old, node, server)
+	pauseAcross(harness.Binary(t), server)
+	c.Wait("the old node", func(ctx context.Context) bool { return nodeState(ctx, c, node) == "ready" })
+	out, code := try(t, server, "upgrade", "--finish")
+	hasAll(t, out, code, 6, "first upgrade or remove", node.Name)
+
+	pauseAcross(harness.Binary(t), node)
+	c.Wait("the upgrade to finish", func(context.Context) bool { _, code := try(t, server, "upgrade", "--finish"); return code == 0 })
+	pauseAcross(harness.Binary(t), server) // the format must survive a restart
+	pauseAcross("")
+	if len(mappedFiles(server, box.ID)) == 0 || persist(t, c.Client().GetStatus).UpgradePending {
+		t.Error("the sandbox maps no checkpoint after the upgrade was finished")
+	}
+}
