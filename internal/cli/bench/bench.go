@@ -38,6 +38,8 @@ func Tiers() []Tier {
 		{"fork", "fork an idle sandbox into 10 copies", (*bench).fork},
 		{"build", "build a template whose steps are all cached", (*bench).buildCached},
 		{"heap", "pause and resume with 200 MiB of dirty memory", (*bench).heap},
+		{"loaded", "pause, resume and fork Python with 200 MiB of data that changes little", (*bench).loaded},
+		{"large", "pause and resume the same with 1 GiB", (*bench).large},
 		{"disk", "pause, resume and fork with 1 GiB written to the disk", (*bench).disk},
 		{"idle", "memory and CPU time of idle sandboxes and the daemon (on its host only)", (*bench).idle},
 	}

@@ -94,13 +94,13 @@ func (b *bench) resumeOne(ctx context.Context, g *clientconn.Guest) (call, answe
 }
 
 // checkHealth sends the agent a health check, which does not auto-resume a paused sandbox.
-func checkHealth(ctx context.Context, g *clientconn.Guest) error { return agentGet(ctx, g, "/health") }
+func checkHealth(ctx context.Context, g *clientconn.Guest) error { return get(ctx, g, g.URL+"/health") }
 
 // wakeByRequest sends the agent a request that auto-resumes a paused sandbox.
-func wakeByRequest(ctx context.Context, g *clientconn.Guest) error { return agentGet(ctx, g, "/envs") }
+func wakeByRequest(ctx context.Context, g *clientconn.Guest) error { return get(ctx, g, g.URL+"/envs") }
 
-func agentGet(ctx context.Context, g *clientconn.Guest, path string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.URL+path, http.NoBody)
+func get(ctx context.Context, g *clientconn.Guest, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -300,8 +300,7 @@ func (b *bench) heap(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer b.kill(ctx, g.Sandbox)
-	start := "nohup python3 -c \"$0\" >/tmp/bench-out 2>&1 </dev/null & " + waitForDirty
-	if err := g.Command(ctx, "/bin/bash", "-c", start, fmt.Sprintf(heapProgram, heapMiB)); err != nil {
+	if err := startPython(ctx, g, fmt.Sprintf(heapProgram, heapMiB)); err != nil {
 		return Result{}, err
 	}
 	c, err := b.cycle(ctx, g, b.rounds(), func() error {
