@@ -32,6 +32,7 @@ import (
 	"gvisor.dev/gvisor/runsc/starttime"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
@@ -47,6 +48,7 @@ type bootCommand struct {
 	cmdline        cmdline
 	garbage        tuning.Collector
 	first          *tuning.FirstProcess
+	directories    *dircache.Directories
 }
 
 // exitFailed is the exit code of a sentry that has failed itself. gVisor uses the same code.
@@ -120,6 +122,7 @@ func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restor
 	compat.Restored(*guestKernel.of(l))
 	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
 	(*controlServer.of(l)).Register(b.first)
+	(*controlServer.of(l)).Register(b.directories)
 	(*controlServer.of(l)).Register(&watching.heap)
 	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
 	shared := map[string]bool{}

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 )
 
 // A sentry counts nested pauses, does not report the count, and crashes on one resume too many. The engine therefore keeps the count at 0
@@ -160,4 +161,10 @@ func (e *Engine) callWith(ctx context.Context, g *guest, method string, arg, res
 		return fmt.Errorf("%w: %s: %w", errdefs.ErrUnavailable, method, err)
 	}
 	return nil
+}
+
+// suspendDirCache disables or enables a sentry's directory cache. After a failure, the cache stays disabled until the next save.
+func (e *Engine) suspendDirCache(ctx context.Context, g *guest, suspend bool) (released int) {
+	_ = e.callWith(ctx, g, dircache.CallSuspend, &suspend, &released) // sentries of earlier releases have no cache
+	return released
 }

@@ -69,6 +69,11 @@ func diskOf(fs *vfs.Filesystem) (vfs.VirtualDentry, bool) {
 	return opts.UpperRoot, file != nil && file.ResourceID().Ok()
 }
 
+func isDisk(fs *vfs.Filesystem) bool {
+	_, ok := diskOf(fs)
+	return ok
+}
+
 func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
 	fs := upper.Mount().Filesystem().Impl()
 	limit, used := privateField[uint64](fs, "maxInodes"), privateField[atomicbitops.Uint64](fs, "inodesUsed")

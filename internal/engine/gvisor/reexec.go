@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
@@ -66,6 +67,7 @@ func Maybe() {
 	mapped.Install()
 	mounts.Install()
 	watching.guardMetadata() // after mounts.Install, which replaces open
+	start.directories = dircache.Install(isDisk)
 	start.first = tuning.Install()
 	cli.Run(nil, map[util.SubCommand]string{start: ""}, nil)
 }

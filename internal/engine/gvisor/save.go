@@ -120,6 +120,7 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 		return engine.Saved{}, err
 	}
 	saved, err := write(ctx)
+	defer s.e.suspendDirCache(ctx, s.g, false)
 	defer done(err) // after the thaw, so that it adds no downtime
 	if err == nil && s.spec.Hold || err != nil && s.wasFrozen {
 		return saved, err
@@ -286,6 +287,7 @@ func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 		FilePayload:                    payload,
 		UseCheckpointGofer:             s.served,
 	}
+	s.e.suspendDirCache(ctx, s.g, true)
 	if s.writer != nil {
 		return s.e.callWith(ctx, s.g, mapped.CallSave, opts, &s.omitted)
 	}

@@ -230,6 +230,9 @@ func answer(cmd, arg string) string {
 		return fmt.Sprintf("%d:%d", st.Uid, st.Gid)
 	case "lock": // kind path
 		return fmt.Sprint(lock(strings.Fields(arg)))
+	case "delete-watched": // how path
+		how, path, _ := strings.Cut(arg, " ")
+		return fmt.Sprint(deleteWatched(how, path))
 	case "pages":
 		return pages(strings.Fields(arg))
 	case "region":
