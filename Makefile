@@ -75,7 +75,7 @@ gen: $(TOOLS)/buf ## regenerate internal/rpc/gen from proto/
 lint: $(TOOLS)/golangci-lint gen-check ## run the linters and check that generated code is current
 	$(TOOLS)/golangci-lint run --allow-parallel-runners ./...
 	@$(MAKE) --no-print-directory console-check
-	shellcheck test/harness/*.sh test/script/* .ci/run web/build packaging/build packaging/up packaging/deb/p* packaging/rpm/*
+	shellcheck internal/cli/bench/work.sh test/harness/*.sh test/script/* .ci/run web/build packaging/build packaging/up packaging/deb/p* packaging/rpm/*
 
 .PHONY: console-check
 console-check: console

@@ -41,6 +41,7 @@ func Tiers() []Tier {
 		{"loaded", "pause, resume and fork Python with 200 MiB of data that changes little", (*bench).loaded},
 		{"large", "pause and resume the same with 1 GiB", (*bench).large},
 		{"disk", "pause, resume and fork with 1 GiB written to the disk", (*bench).disk},
+		{"work", "run git, tar, compilers and Python in a sandbox, in turn with the host", (*bench).work},
 		{"idle", "memory and CPU time of idle sandboxes and the daemon (on its host only)", (*bench).idle},
 	}
 }
