@@ -51,8 +51,8 @@ func (a *Agent) observe(at time.Time) *reconcile.State {
 	s := &reconcile.State{
 		ServerEnforcesUntil: a.serverEnforcesUntil(),
 		Free:                l.Capacity.Sub(l.Allocated.Resources), Acknowledged: a.acked.Load(), Cordoned: a.cordoned.Load(), Waiting: waiting + a.pools.Waiting(),
-		MaxFilling: max(1, runtime.GOMAXPROCS(0)/2),
-		WarmMin:    c.WarmMin, WarmMax: c.WarmMax, WarmKeep: c.WarmKeep, WarmIdle: c.WarmIdle, Retention: c.Retention,
+		MaxFilling: max(1, runtime.GOMAXPROCS(0)/2), WarmBudget: l.Capacity.MemoryBytes / 2,
+		WarmMin: c.WarmMin, WarmMax: c.WarmMax, WarmKeep: c.WarmKeep, WarmIdle: c.WarmIdle, Retention: c.Retention,
 	}
 	s.Garbage = a.artifacts.observeGarbage()
 	s.Sandboxes = a.observeSandboxes(at)

@@ -2,9 +2,6 @@
 package reconcile
 
 import (
-	"cmp"
-	"math"
-	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -43,6 +40,8 @@ type State struct {
 	// Cordoned means that the node gets no new sandboxes.
 	Cordoned bool
 
+	// WarmBudget limits the total memory size in bytes of the warm sandboxes of several pools. 0 means no limit.
+	WarmBudget         int64
 	WarmMin, WarmMax   int
 	WarmKeep, WarmIdle time.Duration
 	Retention          time.Duration
@@ -199,45 +198,6 @@ func (p *planner) unfinished(b *SandboxState) {
 	}
 }
 
-// target is how many warm sandboxes a pool should have.
-func (p *planner) target(l *warmpool.PoolState) int {
-	s := p.state
-	if s.Pressure || s.Cordoned || l.Stale || !l.Use.Last.Add(s.WarmKeep).After(p.now) {
-		return 0
-	}
-	use := int(math.Ceil(l.Use.At(p.now)))
-	if l.Custom {
-		return max(0, min(s.WarmMax, use-1))
-	}
-	return max(s.WarmMin, min(s.WarmMax, use))
-}
-
-func (p *planner) pools() {
-	if len(p.state.Pools) == 0 {
-		return
-	}
-	p.due(p.now.Add(PressureInterval))
-	// The most recently used pool goes first.
-	order := slices.SortedFunc(slices.Values(p.state.Pools), func(x, y warmpool.PoolState) int {
-		return cmp.Or(y.Use.Last.Compare(x.Use.Last), cmp.Compare(x.Key.Digest, y.Key.Digest))
-	})
-	room, filling := p.state.Free, p.state.Filling
-	for i := range order {
-		l := &order[i]
-		target := p.target(l)
-		p.shrink(l, target)
-		if len(l.Ready)+l.Filling == 0 && target == 0 && !p.remembered(l) {
-			p.actions = append(p.actions, Action{Kind: ActionClosePool, Pool: l.Key})
-			continue
-		}
-		for n := len(l.Ready) + l.Filling; n < target && p.mayFill(l, filling, target) && l.Key.Size.Fits(room); n++ {
-			p.actions = append(p.actions, Action{Kind: ActionFill, Pool: l.Key})
-			room = room.Sub(l.Key.Size)
-			filling++
-		}
-	}
-}
-
 // prestart prestarts sentries, one at a time and only when no other start is pending.
 func (p *planner) prestart() {
 	s := p.state
@@ -251,32 +211,4 @@ func (p *planner) prestart() {
 	default:
 		p.actions = append(p.actions, Action{Kind: ActionPrestart})
 	}
-}
-
-// remembered reports whether an empty pool is retained to track demand for its custom size.
-func (p *planner) remembered(l *warmpool.PoolState) bool {
-	return l.Custom && !l.Stale && l.Use.At(p.now) > 0.25
-}
-
-// shrink evicts a pool's surplus: immediately if its target is zero, and otherwise once it is idle.
-func (p *planner) shrink(l *warmpool.PoolState, target int) {
-	surplus := len(l.Ready) - target
-	if surplus <= 0 || target > 0 && !p.due(l.Use.Last.Add(p.state.WarmIdle)) {
-		return
-	}
-	for _, id := range l.Ready[:surplus] {
-		p.do(ActionEvict, id)
-	}
-}
-
-func (p *planner) mayFill(l *warmpool.PoolState, filling, target int) bool {
-	switch {
-	case p.state.Waiting > 0, filling >= p.state.MaxFilling:
-		return false // the loop wakes up when a start finishes
-	case !p.due(l.RetryAt):
-		return false
-	case 2*len(l.Ready) >= target && !p.due(l.Use.Last.Add(fillQuiet)):
-		return false
-	}
-	return true
 }

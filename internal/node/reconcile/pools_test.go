@@ -1,9 +1,13 @@
 package reconcile
 
 import (
+	"fmt"
+	"maps"
+	"strconv"
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
 )
 
@@ -71,4 +75,31 @@ func TestPlanPrestarts(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
+}
+
+// TestThousandPools checks that templates with a single request get no warm sandboxes, and that the others share the budget.
+func TestThousandPools(t *testing.T) {
+	now := time.Now()
+	s := &State{
+		WarmMin: 4, WarmMax: 32, WarmKeep: time.Hour, MaxFilling: 10000, WarmBudget: 20 * small().MemoryBytes,
+		Free: types.Resources{MilliCPU: 1 << 50, MemoryBytes: 1 << 50, DiskBytes: 1 << 50},
+	}
+	for i := range 1000 {
+		s.Pools = append(s.Pools, warmpool.PoolState{Key: warmpool.Kind{Digest: strconv.Itoa(i), Size: small()}, Use: warmpool.Usage{Last: now, Weight: 1}})
+	}
+	s.Pools[7].Use.Weight, s.Pools[8].Use.Weight, s.Pools[9].Use.Weight = 1.1, 30, 100
+	expect := func(want map[string]int) {
+		t.Helper()
+		got := map[string]int{}
+		actions, _ := Plan(s, now)
+		for _, a := range actions {
+			got[string(a.Kind)+a.Pool.Digest]++
+		}
+		if !maps.Equal(got, want) {
+			t.Errorf("got %.200s, want %v", fmt.Sprint(got), want)
+		}
+	}
+	expect(map[string]int{"fill7": 4, "fill8": 8, "fill9": 8})
+	s.Pools[9].Ready = make([]types.SandboxID, 20)
+	expect(map[string]int{string(ActionEvict): 12})
 }
