@@ -88,7 +88,7 @@ func sameDisk(a, b string) bool {
 // capacityInterval is how often the node compares free disk space with its capacity.
 const capacityInterval = 10 * time.Second
 
-// run raises the node's disk capacity when space is freed, until ctx is done.
+// run raises the node's disk capacity when space is freed, and keeps the storage image allocated, until ctx is done.
 func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	tick := time.NewTicker(capacityInterval)
 	defer tick.Stop()
@@ -98,6 +98,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 			return nil
 		case <-tick.C:
 		}
+		_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space
 		now, _, err := capacityOf(m.cfg)
 		if err == nil && now.DiskBytes > jr.Totals().Capacity.DiskBytes {
 			err = jr.RaiseCapacity(ctx, now)

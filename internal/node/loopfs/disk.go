@@ -177,6 +177,9 @@ func (s Disk) create(ctx context.Context) (err error) {
 	if err := runTool(ctx, mkfs, "-q", "-m", "reflink=1", "-s", fmt.Sprintf("size=%d", loopBlock), half); err != nil {
 		return err
 	}
+	if err := allocate(half, 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // after mkfs, which punches holes
+		return err
+	}
 	if err := durable.Move(half, s.image); err != nil {
 		return err
 	}
@@ -184,18 +187,18 @@ func (s Disk) create(ctx context.Context) (err error) {
 	return nil
 }
 
-// defaultImage returns four fifths of the free space in dir, rounded down to whole GiB if it exceeds 1 GiB.
+// defaultImage returns half of the free space in dir, rounded down to whole GiB if it exceeds 1 GiB.
 func defaultImage(dir string) (int64, error) {
 	free, err := FreeBytes(dir)
 	if err != nil {
 		return 0, err
 	}
-	size := free / 5 * 4
+	size := free / 2
 	if size > 1<<30 {
 		size -= size % (1 << 30)
 	}
 	if size < minImageBytes {
-		return 0, errdefs.Exhaustedf("%d MiB are free in %s: an image needs at least %d MiB", free>>20, dir, int64(minImageBytes)>>20*5/4)
+		return 0, errdefs.Exhaustedf("%d MiB are free in %s: an image needs at least %d MiB", free>>20, dir, int64(minImageBytes)>>20*2)
 	}
 	return size, nil
 }
@@ -244,6 +247,9 @@ func (s Disk) open(ctx context.Context) error {
 	if err := s.enlarge(); err != nil {
 		return err
 	}
+	if err := Reserve(filepath.Dir(s.image)); err != nil {
+		s.log.WarnContext(ctx, "storage image is sparse, so a full host disk can lose writes", slog.Any("err", err))
+	}
 	mounted, err := s.mounted()
 	if err != nil {
 		return err
@@ -277,7 +283,7 @@ func (s Disk) enlarge() error {
 	if err := s.checkSpace(s.size - st.Blocks*512); err != nil {
 		return err
 	}
-	if err := os.Truncate(s.image, s.size); err != nil {
+	if err := errors.Join(os.Truncate(s.image, s.size), allocate(s.image, 0)); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
 		return fmt.Errorf("grow the storage image: %w", err)
 	}
 	return nil
@@ -309,8 +315,7 @@ func (s Disk) mount(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = dev.Close() }() // the mount keeps the device open
-	// discard returns deleted blocks to the host, at no measurable cost.
-	err = unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "discard")
+	err = unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "")
 	switch {
 	case errors.Is(err, unix.ENODEV):
 		return errdefs.Unsupportedf("this kernel has no XFS: load the module xfs, or use --storage dir")
@@ -405,8 +410,8 @@ func FreeForNode(dataDir string) (int64, error) {
 	case err != nil:
 		return 0, err
 	}
-	if imageIn(dataDir) {
+	if _, holes := measure(filepath.Join(dataDir, imageFile)); holes > 0 {
 		return min(in, below), nil
 	}
-	return in, nil // a plain directory, or a disk that the administrator mounted there
+	return in, nil // an allocated image, a plain directory, or a disk that the administrator mounted there
 }

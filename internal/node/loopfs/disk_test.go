@@ -125,11 +125,6 @@ func TestStorageImage(t *testing.T) {
 	if err := dev.Close(); err != nil {
 		t.Error(err)
 	}
-	t.Run("sparse", func(t *testing.T) {
-		if used := blocks(t, s.image); used > 200<<20 {
-			t.Errorf("a new image takes %d MiB of the disk; want less than 200", used>>20)
-		}
-	})
 	t.Run("mounted once", func(t *testing.T) { mountedOnce(t, s) })
 	t.Run("grows", func(t *testing.T) { grows(t, s) })
 	t.Run("rejects invalid sizes", func(t *testing.T) {
@@ -224,40 +219,6 @@ func mounts(t *testing.T, dir string) int {
 		t.Fatal(err)
 	}
 	return strings.Count(string(text), " "+dir+" ")
-}
-
-// TestStorageDiscardsDeletedBlocks checks that deleting a file frees space on the host's disk.
-func TestStorageDiscardsDeletedBlocks(t *testing.T) {
-	s := testStorage(t, 1<<30)
-	use(t, s)
-	name := filepath.Join(s.node, "big")
-	f, err := os.Create(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := f.Write(make([]byte, 64<<20)); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		t.Fatal(err)
-	}
-	full := blocks(t, s.image)
-	if err := os.Remove(name); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	const most = 10 * time.Second // the kernel frees it asynchronously after the unmount
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.After(most); full-blocks(t, s.image) < 60<<20; {
-		select {
-		case <-tick.C:
-		case <-end:
-			t.Fatalf("deleting 64 MiB freed %d MiB", (full-blocks(t, s.image))>>20)
-		}
-	}
 }
 
 // TestStorageCreateIsAtomic makes each step of an image's creation fail.
