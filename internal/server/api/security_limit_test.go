@@ -31,7 +31,7 @@ var limits = map[string]limitTest{
 	"POST /v1/templates":                     reaches("limit of 3 templates", 3, nil),
 	"POST /v2/templates":                     reaches("limit of 3 templates", 3, nil),
 	"POST /v3/templates":                     reaches("limit of 3 templates", 3, nil),
-	"POST /v2/templates/{id}/builds/{build}": reaches("its share", 21, registerNextBuild),
+	"POST /v2/templates/{id}/builds/{build}": reaches("its share", 205, registerNextBuild),
 	"POST /v1/templates/{id}/push":           reaches("its share", 21, nil),
 	"PUT /v1/templates/{id}/tags":            tagsAreLimited,
 	"POST /templates/tags":                   tagsAreLimited,
@@ -79,7 +79,9 @@ func TestEverythingCreatedHasALimit(t *testing.T) {
 	}
 }
 
-func withSmallLimits(cfg *server.Config) { cfg.Limits.MaxObjects, cfg.Limits.MaxUpload = 3, 2048 }
+func withSmallLimits(cfg *server.Config) {
+	cfg.Limits.MaxObjects, cfg.Limits.MaxUpload, cfg.Limits.MaxBuilds = 3, 2048, 2
+}
 
 // reaches repeats a request until the response has the text, at most the given number of times. prepare may be nil, and runs before each request.
 func reaches(text string, within int, prepare func(*testing.T, *securityCluster, *tenant)) limitTest {

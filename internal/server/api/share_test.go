@@ -18,6 +18,7 @@ import (
 func TestProjectCannotTakeAllBuildsOrImports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newVMCluster(t, func(cfg *server.Config) {
+			cfg.Limits.MaxBuilds = 1
 			cfg.DebianImage = func(ctx context.Context, _, _ string, _ func(float64)) (string, error) {
 				<-ctx.Done()
 				return "", ctx.Err()
@@ -30,7 +31,7 @@ func TestProjectCannotTakeAllBuildsOrImports(t *testing.T) {
 			path, body string
 			share      int
 		}{
-			{"/v1/templates", `{"name":"n%d","sources":["debian:bookworm"]}`, 20},
+			{"/v1/templates", `{"name":"n%d","sources":["debian:bookworm"]}`, 101}, // one runs, and the others wait
 			{"/v1/images", `{"name":"n%d","debian":"bookworm"}`, 16},
 		} {
 			for i := range tt.share {

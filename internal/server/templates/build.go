@@ -76,7 +76,7 @@ func (c *Manager) EnsureTemplate(ctx context.Context, spec BuildSpec) (types.Tem
 
 // BuildTemplate starts building a new or existing template and returns without waiting. Tags point to their old builds until the new one is
 // ready.
-// Errors: ErrInvalid, ErrNotFound for the base template, ErrExhausted if too many builds are running, ErrUnavailable if no node can build.
+// Errors: ErrInvalid, ErrNotFound for the base template, ErrExhausted if the build queue is full, ErrUnavailable if no node can build.
 func (c *Manager) BuildTemplate(ctx context.Context, spec BuildSpec) (types.Template, types.Build, error) {
 	_, err := types.ParseEngine(spec.Engine)
 	if err == nil {
@@ -183,7 +183,7 @@ func (c *Manager) announceIn(ctx context.Context, t types.Template, name Name, b
 }
 
 // StartBuild starts an announced build and returns its current record.
-// Errors: ErrInvalid, ErrNotFound, ErrConflict if it was already started, ErrExhausted if too many builds are running, ErrUnavailable if no
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if it was already started, ErrExhausted if the build queue is full, ErrUnavailable if no
 // node can build.
 func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (types.Template, types.Build, error) {
 	none := func(err error) (types.Template, types.Build, error) {
@@ -204,7 +204,8 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 	if err != nil {
 		return none(err)
 	}
-	if err := c.beginBuild(&t, id); err != nil {
+	queued, err := c.beginBuild(&t, &next)
+	if err != nil {
 		next.release()
 		return none(err)
 	}
@@ -216,7 +217,9 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 	}
 	next.message.Resources = wire.ResourcesToWire(b.Resources)
 	next.message.DefaultResources = b.Resources == c.cluster.Limits.DefaultResources
-	if err := c.launch(ctx, next); err != nil {
+	if queued {
+		c.Builds.enqueue(next)
+	} else if err := c.launch(ctx, next); err != nil {
 		next.release()
 		err = fmt.Errorf("build template %q: %w", NameFor(t, string(t.ID)), err)
 		c.abandonBuild(ctx, t.ID, id, err)
@@ -225,20 +228,23 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 	return t, b, nil
 }
 
-// beginBuild takes a build slot, and reserves the disk of the build's sandbox in the project's quota.
-func (c *Manager) beginBuild(t *types.Template, id string) error {
-	b, _ := t.Build(id)
-	if isDefault(t) || b.State != types.BuildWaiting { // markStarted rejects the latter
-		return c.Builds.begin(id, t.Project, nil)
+// beginBuild takes a build slot, and reserves the disk of the build's sandbox in the project's quota. A queued build does both later.
+func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err error) {
+	b, _ := t.Build(next.build)
+	queued, err = c.Builds.begin(next.build, t.Project, next.weight())
+	if err != nil || isDefault(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
+		return queued, err
 	}
-	release, err := c.cluster.Quotas.HoldDisk(t.Project, "", b.Resources.DiskBytes)
-	if err != nil {
-		return err
+	project, bytes := t.Project, b.Resources.DiskBytes
+	next.holdDisk = func() (func(), error) { return c.cluster.Quotas.HoldDisk(project, "", bytes) }
+	if queued {
+		return true, nil
 	}
-	if err = c.Builds.begin(id, t.Project, release); err != nil {
-		release()
+	if err = c.Builds.holdDisk(*next); err != nil {
+		c.Builds.end(next.build)
 	}
-	return err
+	next.holdDisk = nil
+	return false, err
 }
 
 // plan returns the task for a build and pins the uploads that it needs.

@@ -209,28 +209,6 @@ func TestAnnouncedBuildExpires(t *testing.T) {
 	})
 }
 
-func TestConcurrentBuildLimit(t *testing.T) {
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits.MaxBuilds = 2 })
-	var ids []string
-	for i := range 2 {
-		_, b, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: fmt.Sprint("t", i), Recipe: servertest.RecipeFrom("a")})
-		if err != nil {
-			t.Fatal(err)
-		}
-		ids = append(ids, b.ID)
-	}
-	if _, _, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "t2", Recipe: servertest.RecipeFrom("a")}); !errors.Is(err, errdefs.ErrExhausted) {
-		t.Errorf("a third build: %v", err)
-	}
-	c.Node.FinishBuild(ids[0], "sha256:1", "")
-	if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: ids[0]}); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := c.Templates.PushTemplate(t.Context(), templates.PushRequest{Template: "t0", Destination: "r/x"}); err != nil {
-		t.Errorf("after one build finished: %v", err)
-	}
-}
-
 func TestPushTemplate(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	_, id, err := c.Templates.PushTemplate(t.Context(), templates.PushRequest{Template: "base:default", Destination: "oci:/tmp/x", By: types.KeyRoot})

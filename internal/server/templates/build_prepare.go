@@ -31,6 +31,12 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 			err = errCanceled
 		}
 	}()
+	if err = ctx.Err(); err == nil && t.holdDisk != nil {
+		err = bd.Builds.holdDisk(t)
+	}
+	if err != nil {
+		return err
+	}
 	if t.substitute != nil {
 		if err := bd.resolveBase(ctx, t); err != nil {
 			return err

@@ -11,7 +11,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
 // maxTracked limits the finished builds that are tracked in memory.
@@ -27,6 +26,8 @@ type Builds struct {
 
 	mu    sync.Mutex
 	known map[string]*tracked
+	// waiting has the builds without a slot, oldest first.
+	waiting []task
 }
 
 // task is a build to follow. message is set if the build still has to be prepared and sent to a node.
@@ -40,6 +41,8 @@ type task struct {
 	substitute *types.Build
 	// release unpins the task's uploads.
 	release func()
+	// holdDisk reserves the disk of the build's sandbox in the project's quota. It is nil if that is done or unnecessary.
+	holdDisk func() (release func(), err error)
 }
 
 // tracked is the in-memory state of one build. step and serverLog describe the server's preparation, which precedes the node's work.
@@ -49,6 +52,7 @@ type tracked struct {
 	started   bool
 	project   types.Project
 	active    bool
+	queued    int // the build's weight while it waits for a slot
 	step      string
 	serverLog []wire.LogEntry
 	cancel    context.CancelFunc // cancels the preparation
@@ -60,29 +64,21 @@ func newBuilds(most int) *Builds {
 	return &Builds{queue: make(chan task, most), limit: most, known: make(map[string]*tracked)}
 }
 
-// begin records that a project starts a build. Unless it fails, end calls releaseDisk, which may be nil.
+// begin records that a project starts a build. If it reports true, the caller must enqueue the build. A weight of 0 cannot wait.
 // Errors: ErrConflict if it is running already, ErrExhausted.
-func (b *Builds) begin(id string, of types.Project, releaseDisk func()) error {
+func (b *Builds) begin(id string, of types.Project, weight int) (bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.known[id]; t != nil && t.active {
-		return errdefs.Conflictf("build %s is %s; request a new build", id, types.BuildBuilding)
+		return false, errdefs.Conflictf("build %s is %s; request a new build", id, types.BuildBuilding)
 	}
-	own, all := 0, 0
-	for _, t := range b.known {
-		if t.active {
-			all++
-		}
-		if t.active && t.project == of {
-			own++
-		}
-	}
-	if !cluster.WithinShare(own, all, b.limit) {
-		return errdefs.Exhaustedf("project %s is running %d builds, which is its share of the cluster; retry when a build has finished", of, own)
+	queued, err := b.admit(of, weight)
+	if err != nil {
+		return false, err
 	}
 	t := b.trackedOf(id)
-	t.active, t.started, t.project, t.releaseDisk = true, true, of, releaseDisk
-	return nil
+	t.active, t.started, t.project, t.queued = true, true, of, queued
+	return queued > 0, nil
 }
 
 // end records that a build is no longer running.
@@ -93,6 +89,7 @@ func (b *Builds) end(id string) {
 		t.active, t.cancel = false, nil
 		t.release()
 	}
+	b.promote()
 }
 
 // release ends the build's disk reservation. It may be called more than once.
@@ -107,7 +104,7 @@ func (b *Builds) trackedOf(id string) *tracked {
 	if t := b.known[id]; t != nil {
 		return t
 	}
-	if len(b.known) >= maxTracked+b.limit {
+	if len(b.known) >= maxTracked+b.limit+len(b.waiting) {
 		maps.DeleteFunc(b.known, func(_ string, t *tracked) bool { return !t.active })
 	}
 	t := &tracked{}
@@ -132,11 +129,14 @@ func (b *Builds) set(id string, node types.NodeID) {
 	b.trackedOf(id).node = node
 }
 
-// onCancel sets the function that cancels a build's preparation.
+// onCancel sets the function that cancels a build's preparation, and calls it if the build has ended.
 func (b *Builds) onCancel(id string, cancel context.CancelFunc) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.trackedOf(id).cancel = cancel
+	t := b.trackedOf(id)
+	if t.cancel = cancel; !t.active {
+		cancel()
+	}
 }
 
 // log sets the current step and appends lines to the server's part of a build's log.

@@ -1,0 +1,61 @@
+package templates_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/templates"
+)
+
+// TestBuildQueue fills one project's queue. Later projects must not wait behind it, and a canceled build must never start.
+func TestBuildQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits.MaxBuilds = 1 })
+		ctx, stop := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- c.Run(ctx) }()
+		defer func() { stop(); <-done }()
+		before := len(c.Node.Requests())
+		start := func(p types.Project, n int, want error) string {
+			_, b, err := c.Templates.BuildTemplate(types.InProject(t.Context(), p), templates.BuildSpec{Name: fmt.Sprint("t", n), Recipe: servertest.RecipeFrom("a")})
+			if !errors.Is(err, want) {
+				t.Fatalf("build %d of %s: %v, want %v", n, p, err, want)
+			}
+			return b.ID
+		}
+		greedy := make([]string, 101)
+		for i := range greedy {
+			greedy[i] = start("greedy", i, nil)
+		}
+		start("greedy", len(greedy), errdefs.ErrExhausted)
+		second, third := start("second", 0, nil), start("third", 0, nil)
+		if b, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: third}); err != nil || b.Step != "queued" || len(b.Entries) != 1 {
+			t.Errorf("a waiting build: %+v, %v", b, err)
+		}
+		if err := c.Templates.CancelBuild(t.Context(), greedy[1]); err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range slices.Concat([]string{second, third, greedy[0]}, greedy[2:]) {
+			c.Node.FinishBuild(id, "sha256:1", "")
+			if b, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil || b.State != types.BuildReady {
+				t.Fatalf("%+v, %v", b, err)
+			}
+			<-time.After(time.Second)
+		}
+		want := slices.Concat([]string{greedy[0], second, third}, greedy[2:])
+		for i, r := range c.Node.Requests()[before:] {
+			if r.GetBuildId() != want[i] {
+				t.Fatalf("build %d on the node is %s, want %s", i, r.GetBuildId(), want[i])
+			}
+		}
+	})
+}
