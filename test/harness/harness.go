@@ -112,6 +112,9 @@ func smallPool(tb testing.TB) []string {
 	return []string{"--pool-min", "1", "--pool-max", "2"}
 }
 
+// daemonEnviron disables resident guests, so that every resume tests a checkpoint. A flag would stop version 0.1.
+func daemonEnviron() []string { return append([]string{"CLOISTER_STANDING_GUESTS=0"}, os.Environ()...) }
+
 // cacheDir returns a directory that outlives the tests, so that distribution packages are downloaded only once.
 func cacheDir(tb testing.TB) string {
 	tb.Helper()
@@ -150,7 +153,7 @@ func (d *Daemon) Up() {
 	}
 	defer func() { _ = out.Close() }()
 	d.cmd = exec.Command(d.binary, append([]string{"up", "-o", "json"}, d.Flags...)...) //nolint:gosec,noctx // our own binary, which outlives the call
-	d.cmd.Stdout, d.cmd.Stderr = in, log
+	d.cmd.Stdout, d.cmd.Stderr, d.cmd.Env = in, log, daemonEnviron()
 	if err := d.cmd.Start(); err != nil {
 		d.tb.Fatal(err)
 	}

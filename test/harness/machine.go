@@ -80,7 +80,7 @@ func (m *Machine) Start(args ...string) {
 	defer func() { _ = out.Close() }()
 	full := append(append([]string{args[0], "-o", "json"}, m.settings()...), args[1:]...)
 	m.cmd = exec.Command(m.binary, full...) //nolint:gosec,noctx // our own binary, which outlives the call
-	m.cmd.Stdout, m.cmd.Stderr, m.cmd.Env = in, log, append(os.Environ(), labMark+m.Dir)
+	m.cmd.Stdout, m.cmd.Stderr, m.cmd.Env = in, log, append(daemonEnviron(), labMark+m.Dir)
 	err = m.lab.inside(m.Name, m.cmd.Start)
 	_ = in.Close()
 	if err != nil {

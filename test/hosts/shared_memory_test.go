@@ -5,10 +5,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/node/warmpool"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -102,5 +106,30 @@ func TestUpgradeFinish(t *testing.T) {
 	pauseAcross("")
 	if len(mappedFiles(server, box.ID)) == 0 || persist(t, c.Client().GetStatus).UpgradePending {
 		t.Error("the sandbox maps no checkpoint after the upgrade was finished")
+	}
+}
+
+// TestResidentSandbox resumes a sandbox in the process that it was paused in, and combines that with a fork and a cold resume.
+func TestResidentSandbox(t *testing.T) {
+	byDefault := strconv.Itoa(config.Default().ResidentGuests)
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Programs: []string{workloadDir}, Flags: []string{"--standing-guests", byDefault}})
+	m, id := c.Server, pinnedSandbox(t, c, "", c.Server).ID
+	work(t, c, m, id)
+	keepsProcess := func(flags ...string) bool {
+		before := sentries(t, m.DataDir(), id)
+		mustRun(t, m, "sandbox", "pause", id)
+		mustRun(t, m, append([]string{"sandbox", "resume", id}, flags...)...)
+		mustRun(t, m, "sandbox", "exec", id, "cat /tmp/kept")
+		return slices.ContainsFunc(sentries(t, m.DataDir(), id), func(pid int) bool { return slices.Contains(before, pid) })
+	}
+	for range 3 {
+		if !keepsProcess() && !warmpool.MemoryPressure() {
+			t.Error("the resume started another process")
+		}
+		awaitWork(t, m, id)
+		awaitWork(t, m, strings.TrimSpace(mustRun(t, m, "sandbox", "fork", id)))
+	}
+	if keepsProcess("--cold") {
+		t.Error("a cold resume retained the memory")
 	}
 }

@@ -21,7 +21,7 @@ type Config struct {
 	DataDir     string `name:"data-dir" group:"General" help:"directory for all of Cloister's state"`
 	CacheDir    string `name:"cache-dir" help:"directory for cached downloads, which are safe to delete; default: cache in the data directory"`
 	Storage     string `name:"storage" help:"storage for sandbox files: dir (the data directory), image (storage.img in it, an XFS file system on which pause, resume, snapshot and fork use reflinks instead of copies), or auto (whichever the data directory already uses; dir for a new one)"`
-	StorageSize Size   `name:"storage-size" help:"size of storage.img, a sparse file; can be increased later; 0 means four fifths of the free space when the image is created"`
+	StorageSize Size   `name:"storage-size" help:"size of storage.img, which is allocated in full; can be increased later; 0 means half of the free space when the image is created"`
 	NodeName    string `name:"node-name" help:"name of this host in the cluster; default: its hostname"`
 
 	ServerOnly bool `name:"server-only" help:"make cloister run, and therefore the systemd unit, start a server without a node on a host that has not joined a cluster"`
@@ -194,7 +194,7 @@ func Default() *Config {
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
 		DefaultTemplate: "base", BaseSources: []string{"e2bdev/base:latest", "debian:bookworm"}, RegistryTimeout: 5 * time.Second,
 		SandboxCPU: 2, SandboxMemory: 512 << 20, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
-		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
+		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, ResidentGuests: 8, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
 		OvercommitCPU: 200, OvercommitMemory: 4, OvercommitDisk: 40,
 		SchedulerStrategy: "spread", SchedulerSample: 8, SchedulerPrioritySelect: 1, SchedulerLeastSelect: "random",
 		SchedulerMaxCreating: 1000, SchedulerMaxFailures: 5, SchedulerFailureHalfLife: 30 * time.Second,

@@ -82,15 +82,22 @@ func (sv *saver) thaw(ctx context.Context, in *instance, n *journal.Network) err
 	return nil
 }
 
-// makeResident marks the guest and its network as resident until the given time. It reports false if the guest has exited.
+// makeResident marks the guest and its network as resident until the given time. It reports false if the guest has exited, or if
+// an earlier process started it.
 func (in *instance) makeResident(n *journal.Network, until time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.exit != nil {
+	if in.exit != nil || !in.launched {
 		return false
 	}
 	in.resident, in.dirty, in.retryAt = n, true, until
 	return true
+}
+
+func (in *instance) markLaunched() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.launched = true
 }
 
 func (in *instance) isResident() bool {

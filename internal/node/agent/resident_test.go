@@ -75,3 +75,16 @@ func crashResident(n *node, _ *atomic.Bool, id types.SandboxID) *node {
 	n.m.check(n.m.host.Crash(id))
 	return n
 }
+
+func TestGuestOfAnEarlierDaemonIsNotResident(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		m.cfg.MaxResident = 1
+		n := m.boot()
+		id := n.create()
+		n.down()
+		m.check(m.boot().pauseIt(id, kindMemory))
+		if synctest.Wait(); slices.Contains(m.guests(), id) {
+			m.t.Error("the guest is still in memory")
+		}
+	})
+}

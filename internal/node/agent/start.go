@@ -134,6 +134,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 		return err
 	}
 	in.setNetwork(fromAttachment(&att))
+	in.markLaunched()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
