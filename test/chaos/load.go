@@ -115,20 +115,20 @@ var errEarly = errors.New("ended before its timeout")
 
 // look checks whether a short-lived sandbox has expired.
 func (u *user) look(ctx context.Context, l *Ledger, slot int, b Box) error {
-	began := time.Now() // the response can reflect any moment from now on
 	s, err := u.api.GetSandbox(ctx, b.ID)
+	latest := time.Now() // the response can reflect any moment until now
 	ended := client.IsNotFound(err) || err == nil && types.SandboxState(s.State).Ended()
 	state := types.SandboxState(s.State)
 	switch {
-	case ended && state == types.StateLost && !b.mayEnd(began): // it may return with its node
+	case ended && state == types.StateLost && !b.mayEnd(latest): // it may return with its node
 		return nil
-	case state == types.StateLost || b.Pauses && state == types.StatePaused && b.mayEnd(began):
+	case state == types.StateLost || b.Pauses && state == types.StatePaused && b.mayEnd(latest):
 		return u.kill(ctx, l, slot, b)
-	case ended && b.mayEnd(began):
+	case ended && b.mayEnd(latest):
 		l.Drop(slot, true)
 		return nil
 	case ended, b.Pauses && state == types.StatePaused:
-		return errors.Join(fmt.Errorf("%w: by %s: %s %s", errEarly, b.Ends.Sub(began), s.State, s.Reason), err)
+		return errors.Join(fmt.Errorf("%w: by %s: %s %s", errEarly, b.Ends.Sub(latest), s.State, s.Reason), err)
 	}
 	return err
 }
