@@ -2,10 +2,12 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/installer"
 	"github.com/cloister-dev/cloister/internal/installer/smoke"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
@@ -34,7 +36,7 @@ func (w *worker) removeMember(ctx context.Context, own *client.Client, m install
 		err = own.RemoveProxy(ctx, m.ID)
 	default:
 		w.progress("draining " + m.Name)
-		if err := drain(ctx, own, m.ID); err != nil {
+		if err := drain(ctx, own, m.ID, downWait); err != nil {
 			return fmt.Errorf("drain %s: %w; run `cloister node drain %[1]s --force` to kill what cannot be moved", m.Name, err)
 		}
 		err = own.RemoveNode(ctx, m.ID, false)
@@ -45,12 +47,20 @@ func (w *worker) removeMember(ctx context.Context, own *client.Client, m install
 	return nil
 }
 
-func drain(ctx context.Context, own *client.Client, id string) error {
+// downWait is how long a drain waits for a node that is down.
+const downWait = 30 * time.Second
+
+func drain(ctx context.Context, own *client.Client, id string, maxDown time.Duration) error {
 	if smoke.StaleNodes(ctx, own)[id] {
 		return nil // a drain would wait for its first report
 	}
 	n, err := own.DrainNode(ctx, id, client.DrainNodeRequest{Reason: "removed from the inventory"})
-	for err == nil && n.Drain != nil && n.Drain.DoneAt.IsZero() {
+	for online := time.Now(); err == nil && n.Drain != nil && n.Drain.DoneAt.IsZero(); {
+		if n.State != string(types.NodeDown) {
+			online = time.Now()
+		} else if time.Since(online) > maxDown {
+			return errors.New("the node is down")
+		}
 		if !retry.Wait(ctx, 200*time.Millisecond) {
 			return context.Cause(ctx)
 		}

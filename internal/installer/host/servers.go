@@ -126,7 +126,7 @@ func (w *worker) removeServer(ctx context.Context, own *client.Client, name stri
 	w.progress("removing server " + name)
 	s, err := findServer(ctx, own, name)
 	if err == nil && s.NodeID != "" && s.State != "unreachable" {
-		err = drain(ctx, own, s.NodeID)
+		err = drain(ctx, own, s.NodeID, downWait)
 	}
 	if err == nil {
 		err = join.RemoveServer(ctx, own, name, false)
