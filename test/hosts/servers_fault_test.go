@@ -196,3 +196,23 @@ func TestTermsLeakNothing(t *testing.T) {
 		return err
 	})
 }
+
+// TestLeaderWithAClosedPort blocks only the leader's cluster port, so that Raft sees no fault.
+func TestLeaderWithAClosedPort(t *testing.T) {
+	c := threeServers(t, harness.Shape{Nodes: 1})
+	old := c.Leader()
+	standby := c.Others(old)[0]
+	out, code := old.Run(t.Context(), "nft", "table inet closed { chain in { type filter hook input priority 0; iif != lo tcp dport 3003 drop; }; }")
+	hasAll(t, out, code, 0)
+	c.Wait("another leader to report the port", func(ctx context.Context) bool {
+		all, err := standby.Client().ListServers(ctx)
+		return err == nil && len(all.Warnings) == 1 && strings.Contains(all.Warnings[0], old.Name+" runs, but the leader cannot connect")
+	})
+	pinnedSandbox(t, c, "", c.Nodes[0])
+	if out, code := try(t, standby, "server", "step-down", "--to", old.Name); code == 0 {
+		t.Errorf("the leadership returned: %s", out)
+	}
+	out, code = old.Run(t.Context(), "nft", "delete table inet closed")
+	hasAll(t, out, code, 0)
+	c.Leader()
+}

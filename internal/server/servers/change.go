@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -126,6 +127,9 @@ func (m *Manager) Run(ctx context.Context) {
 		default:
 		}
 	}()
+	var ports sync.WaitGroup
+	defer ports.Wait()
+	ports.Go(func() { m.watchPorts(ctx) })
 	inherit, tick := time.After(InheritAfter), time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	for w := (watcher{Manager: m, mirror: copies, states: make(map[string]State), strays: make(map[uint64]time.Time)}); ; {

@@ -50,6 +50,8 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 			ready = 1
 		}
 		to <- prometheus.MustNewConstMetric(c.ready, prometheus.GaugeValue, ready, s.Name, string(s.Role))
-		to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.Lag), s.Name, string(s.Role))
+		if !s.LastSeenAt.IsZero() { // otherwise the lag is unknown
+			to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.Lag), s.Name, string(s.Role))
+		}
 	}
 }

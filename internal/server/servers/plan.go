@@ -89,7 +89,9 @@ func warnings(all []Status) (out []string) {
 	leader := all[max(0, slices.IndexFunc(all, func(s Status) bool { return s.Role == RoleLeader }))]
 	for i := range all {
 		s := &all[i]
-		if s.State == StateUnreachable {
+		if s.portClosed {
+			out = append(out, fmt.Sprintf("server %s runs, but the leader cannot connect to %s: check its firewall and its cluster-advertise", s.Name, s.Address))
+		} else if s.State == StateUnreachable {
 			out = append(out, fmt.Sprintf("server %s is unreachable: start it, or remove it with `cloister server rm %[1]s`", s.Name))
 		}
 		if differs := differences(s.Settings, leader.Settings); len(differs) > 0 {

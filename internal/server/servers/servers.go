@@ -58,6 +58,8 @@ type Manager struct {
 	// reports has the last heartbeat of each standby. changed is closed when one arrives.
 	reports map[string]report
 	changed chan struct{}
+	// probeFailures counts the consecutive failed probes of each standby whose heartbeats arrive.
+	probeFailures map[string]int
 	// inherited is closed once the index is complete enough to be sent to the standbys.
 	inherited chan struct{}
 }
@@ -86,7 +88,7 @@ const (
 	StateReady State = "ready"
 	// StateSyncing means that the server lacks events, audit lines or disk images.
 	StateSyncing State = "syncing"
-	// StateUnreachable means that its heartbeats do not arrive.
+	// StateUnreachable means that its heartbeats do not arrive, or that the leader cannot connect to it.
 	StateUnreachable State = "unreachable"
 	// StateUnknown means that there is no leader, which would know.
 	StateUnknown State = "unknown"
@@ -103,6 +105,8 @@ type Status struct {
 	MissingImages int
 	// LastSeenAt is the time of its last heartbeat in this term, or zero. ReadySince is since when it has been ready without interruption.
 	LastSeenAt, ReadySince time.Time
+	// portClosed means that it is unreachable although its heartbeats arrive.
+	portClosed bool
 }
 
 func (s *Status) votes() bool { return s.Role != RoleLearner }
@@ -170,12 +174,14 @@ func (m *Manager) addHealth(s *Status, now time.Time) {
 		return
 	}
 	m.mu.Lock()
-	r := m.reports[s.ID]
+	r, failures := m.reports[s.ID], m.probeFailures[s.ID]
 	m.mu.Unlock()
 	s.Lag, s.MissingImages, s.LastSeenAt = max(0, m.cfg.Leader.Writer.Position()-r.Applied), r.MissingImages, r.at
 	switch {
-	case now.Sub(r.at) > heartbeatTimeout:
+	case !s.heard(now):
 		s.State = StateUnreachable
+	case failures >= failedProbes:
+		s.State, s.portClosed = StateUnreachable, true
 	case r.readySince.IsZero():
 		s.State = StateSyncing
 	default:
