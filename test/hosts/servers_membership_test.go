@@ -169,8 +169,10 @@ func removeServers(t *testing.T, c *harness.Cluster, dead, running *harness.Mach
 	}
 	c.Wait("the removed server to stop", func(context.Context) bool { return len(running.LogLines("was removed from the cluster", 1)) > 0 })
 	running.Kill()
-	out, code := try(t, running, "run")
-	hasAll(t, out, code, 2, "was removed from the cluster")
+	for _, m := range []*harness.Machine{running, dead} {
+		out, code := try(t, m, "run")
+		hasAll(t, out, code, 2, "was removed from the cluster")
+	}
 	c.Servers = c.Others(running)
 	c.Leader()
 	if names := serverNames(t, c); len(names) != 3 || slices.Contains(names, dead.Name) || slices.Contains(names, running.Name) {

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
@@ -84,6 +85,13 @@ func (f PeerFile) Write(dir string) error {
 	return nil
 }
 
+// markRemoved records that etcd has stopped itself, and returns ErrRemoved. After any fatal error other than its removal, etcd exits the
+// process.
+func (f PeerFile) markRemoved(dir string) error {
+	f.Removed = true
+	return errors.Join(ErrRemoved, f.Write(dir))
+}
+
 // SharedFiles returns the paths, relative to the store's directory, of the secrets that every server needs before it can open its replica.
 func SharedFiles() []string {
 	files := []string{masterKeyName}
@@ -130,9 +138,14 @@ func OpenPeer(ctx context.Context, cfg PeerConfig) (*Peer, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.client.KV, s.server = localReads{s.client.KV}, file.ID
+	s.client.KV, s.server = localReads{s.client.KV, s.etcd.Server}, file.ID
 	if _, err = s.Format(ctx); err == nil {
 		err = s.loadMembers(ctx)
+	}
+	select {
+	case <-s.etcd.Server.StoppingNotify():
+		err = file.markRemoved(cfg.Dir)
+	default:
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -159,7 +172,7 @@ func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd,
 	}
 	select {
 	case <-e.Server.ReadyNotify():
-	case <-e.Server.StopNotify(): // Run reports it
+	case <-e.Server.StopNotify(): // OpenPeer reports it
 	case <-time.After(quorumWait):
 	case <-ctx.Done():
 	}
@@ -200,11 +213,26 @@ func peerConfig(cfg PeerConfig, file PeerFile) (*embed.Config, error) {
 func peerURL(address string) url.URL { return url.URL{Scheme: "https", Host: address} }
 
 // localReads makes reads serializable, so that they need no quorum.
-type localReads struct{ clientv3.KV }
+type localReads struct {
+	clientv3.KV
 
-// Get implements clientv3.KV.
-func (l localReads) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
-	return l.KV.Get(ctx, key, append(opts, clientv3.WithSerializable())...)
+	server *etcdserver.EtcdServer
+}
+
+// Get implements clientv3.KV. etcd closes its database when it learns of its removal, and a read would then panic. It waits for attached
+// goroutines first.
+func (l localReads) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (resp *clientv3.GetResponse, err error) {
+	done := make(chan struct{})
+	l.server.GoAttach(func() {
+		defer close(done)
+		resp, err = l.KV.Get(ctx, key, append(opts, clientv3.WithSerializable())...)
+	})
+	select {
+	case <-done:
+		return resp, err
+	case <-l.server.StopNotify():
+		return nil, errdefs.Unavailablef("the store has stopped")
+	}
 }
 
 // Run maintains the revocation list and monitors the store's size. It returns nil when ctx is done, and an error if etcd stops.
@@ -220,10 +248,7 @@ func (p *Peer) Run(ctx context.Context) error {
 			return inner.Err()
 		case <-s.etcd.Server.StopNotify():
 		}
-		// A running member stops itself only when it learns of its removal. After any other fatal error, etcd exits the process.
-		removed := p.File
-		removed.Removed = true
-		return errors.Join(ErrRemoved, removed.Write(p.cfg.Dir))
+		return p.File.markRemoved(p.cfg.Dir)
 	})
 	if err := g.Wait(); ctx.Err() == nil {
 		return err
