@@ -99,11 +99,26 @@ func (c *Client) CancelBuild(ctx context.Context, id string) error {
 func (c *Client) FollowBuild(ctx context.Context, id string) iter.Seq2[Build, error] {
 	return func(yield func(Build, error) bool) {
 		for offset := 0; ; {
-			b, err := c.GetBuild(ctx, id, offset, followWait)
+			b, err := c.pollBuild(ctx, id, offset)
 			if !yield(b, err) || err != nil || (b.State == BuildReady || b.State == BuildFailed) && len(b.Entries) == 0 {
 				return
 			}
 			offset += len(b.Entries)
+		}
+	}
+}
+
+// pollBuild waits for a build's progress. It retries for two minutes after status 503, because a build can outlast a failover.
+func (c *Client) pollBuild(ctx context.Context, id string, offset int) (Build, error) {
+	for deadline := time.Now().Add(2 * time.Minute); ; {
+		b, err := c.GetBuild(ctx, id, offset, followWait)
+		if !IsBusy(err) || time.Now().After(deadline) {
+			return b, err
+		}
+		select {
+		case <-ctx.Done():
+			return b, ctx.Err()
+		case <-time.After(time.Second):
 		}
 	}
 }

@@ -114,7 +114,7 @@ func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) 
 		*inFlight++
 		return true
 	}
-	for deadline := time.Now().Add(holdTimeout); ; {
+	for deadline, first := time.Now().Add(holdTimeout), true; ; first = false {
 		d, err := e.route(r.Context(), deadline, accept)
 		if d.term != nil {
 			defer e.finish(d.term, inFlight)
@@ -127,6 +127,9 @@ func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) 
 		}
 		if err == nil {
 			return
+		}
+		if first { // a long poll has spent its time at the old leader
+			deadline = time.Now().Add(holdTimeout)
 		}
 		if !again || time.Now().After(deadline) || !retry.Wait(r.Context(), resendDelay) {
 			httpio.Fail(w, err)

@@ -24,7 +24,7 @@ type BuildSpec struct {
 	// Name is [namespace/]alias[:tag]. Tags are additional tags for the build once it is ready.
 	Name string
 	Tags []string
-	// Resources is the size of its sandboxes. Zero fields inherit from the previous build or the default.
+	// Resources is the size of its sandboxes. Zero fields inherit from the previous build, the base template or the default.
 	Resources types.Resources
 	// Engine runs its sandboxes. Empty leaves the template's setting unchanged.
 	Engine string
@@ -85,6 +85,7 @@ func (c *Manager) BuildTemplate(ctx context.Context, spec BuildSpec) (types.Temp
 	if err != nil {
 		return types.Template{}, types.Build{}, fmt.Errorf("template %q: %w", spec.Name, err)
 	}
+	spec.Resources = cluster.OrElse(spec.Resources, c.inheritedSize(ctx, &spec))
 	t, b, err := c.AnnounceBuild(ctx, spec)
 	if err == nil && spec.Engine != "" {
 		_, err = c.ChangeTemplate(ctx, string(t.ID), TemplateChange{Engine: &spec.Engine})
@@ -97,6 +98,18 @@ func (c *Manager) BuildTemplate(ctx context.Context, spec BuildSpec) (types.Temp
 		c.abandonBuild(ctx, t.ID, b.ID, err)
 	}
 	return started, under, err
+}
+
+// inheritedSize returns the size of a new template's base template, or zero.
+func (c *Manager) inheritedSize(ctx context.Context, spec *BuildSpec) (none types.Resources) {
+	if spec.FromTemplate == "" {
+		return none
+	}
+	if _, _, err := c.Resolve(ctx, spec.Name); err == nil {
+		return none
+	}
+	_, base, _ := c.ResolveBuild(ctx, spec.FromTemplate) // StartBuild reports the error
+	return base.Resources
 }
 
 // AnnounceBuild records a waiting build for StartBuild, and creates the template if necessary. It uses only the spec's name, tags and

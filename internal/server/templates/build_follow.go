@@ -48,7 +48,9 @@ const (
 	// buildDeadline limits the time from start to finish, and announceDeadline the time from announcement to start.
 	buildDeadline    = 4 * time.Hour
 	announceDeadline = 2 * time.Hour
-	sweepInterval    = time.Minute
+	// silenceDeadline is how long a build's node may be unreachable.
+	silenceDeadline = time.Minute
+	sweepInterval   = time.Minute
 )
 
 // BuildQuery selects a build and a part of its log.

@@ -59,3 +59,20 @@ func TestBuildQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestBuildOfADeadNodeFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, nil)
+		_, b, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "tools", Recipe: servertest.RecipeFrom("a")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Restart(t, func(cfg *server.Config) { cfg.Agents = &servertest.Agents{} })
+		ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer stop()
+		_ = c.Templates.Run(ctx)
+		if got, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID}); err != nil || got.State != types.BuildFailed {
+			t.Errorf("%+v, %v; want a failed build", got, err)
+		}
+	})
+}

@@ -35,10 +35,11 @@ func (bd *builder) runBuilds(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("find unfinished builds: %w", err)
 	}
+	started := time.Now()
 	for _, t := range all {
 		for _, b := range t.Builds {
 			if b.State == types.BuildBuilding && !bd.Builds.get(b.ID).active { // builds of this process arrive through the queue
-				g.Go(func() error { bd.follow(ctx, task{template: t.ID, build: b.ID}); return nil })
+				g.Go(func() error { bd.follow(ctx, task{template: t.ID, build: b.ID}, started); return nil })
 			}
 		}
 	}
@@ -88,17 +89,24 @@ func (bd *builder) runTask(ctx context.Context, t task) {
 			return
 		}
 	}
-	bd.follow(ctx, t)
+	bd.follow(ctx, t, time.Now())
 }
 
 // errBuildLost is the error of a build that no node knows.
 var errBuildLost = errors.New("the node or the server was restarted during the build; build the template again")
 
-// follow waits for a build to finish. It fails the build if no node knows it or if it times out.
-func (bd *builder) follow(ctx context.Context, t task) {
+// follow waits for a build to finish. It fails the build if no node knows it, if its node stays unreachable, or if it times
+// out. heard is the last time at which the node counted as reachable.
+func (bd *builder) follow(ctx context.Context, t task, heard time.Time) {
 	deadline := time.Now().Add(buildDeadline)
 	for ctx.Err() == nil {
 		b, err := bd.queryNodes(ctx, &agentv1.GetBuildRequest{BuildId: t.build, Offset: 1 << 30, Wait: durationpb.New(followWait)})
+		if !errors.Is(err, errdefs.ErrUnavailable) {
+			heard = time.Now()
+		} else if time.Since(heard) > silenceDeadline && ctx.Err() == nil {
+			bd.abandonBuild(ctx, t.template, t.build, fmt.Errorf("%w; build the template again", err))
+			return
+		}
 		if err == nil && b.ended() {
 			if err = bd.finishBuild(ctx, b); err == nil {
 				return
@@ -113,7 +121,7 @@ func (bd *builder) follow(ctx context.Context, t task) {
 			bd.abandonBuild(ctx, t.template, t.build, fmt.Errorf("the build did not finish within %v", buildDeadline))
 			return
 		case err != nil:
-			bd.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "build status unavailable; retrying", slog.String("build_id", t.build), cluster.ErrAttr(err))
+			bd.cluster.Log.LogAttrs(ctx, slog.LevelDebug, "build status unavailable; retrying", slog.String("build_id", t.build), cluster.ErrAttr(err))
 			retry.Wait(ctx, retryAfter)
 		}
 	}

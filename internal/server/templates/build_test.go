@@ -264,3 +264,19 @@ func newest(t *testing.T, c *servertest.Cluster, ref string) types.Build {
 	}
 	return tpl.Builds[0]
 }
+
+func TestNewTemplateInheritsTheSizeOfItsBase(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	_, b, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "small", Resources: types.Resources{MemoryBytes: 128 << 20}, Recipe: servertest.RecipeFrom("a")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Node.FinishBuild(b.ID, "sha256:1", "")
+	if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID}); err != nil {
+		t.Fatal(err)
+	}
+	_, b, err = c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "derived", Recipe: templates.Recipe{FromTemplate: "small"}})
+	if err != nil || b.Resources.MemoryBytes != 128<<20 {
+		t.Errorf("%+v, %v; want 128 MiB", b.Resources, err)
+	}
+}
