@@ -45,6 +45,7 @@ func (c *Cluster) ClaimForResume(ctx context.Context, h *Handle) (permitted bool
 		release()
 		return false, nil, err
 	}
+	h.Locked = true
 	return true, release, nil
 }
 

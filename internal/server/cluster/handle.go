@@ -29,6 +29,8 @@ const pollInterval = 20 * time.Millisecond
 type Handle struct {
 	Sandbox types.Sandbox
 	Agent   agentv1connect.AgentServiceClient
+	// Locked means that the caller holds the sandbox's lock. A move is then an abandoned one, whose resolution needs that lock.
+	Locked bool
 }
 
 // Resolve finds a live sandbox and its node. It waits for a move in progress. Errors: ErrNotFound, and ErrUnavailable, without waiting, if the
@@ -90,6 +92,9 @@ func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.C
 		if lookErr != nil || !isTransient(box.State) {
 			return err
 		}
+		if h.Locked && box.State == types.StateMigrating {
+			return errdefs.Unavailablef("its move was interrupted; retry in a few seconds")
+		}
 		if retry.Wait(ctx, pollInterval); ctx.Err() != nil {
 			return err
 		}
@@ -99,7 +104,7 @@ func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.C
 // followMove updates h if the sandbox has moved or is moving to another node, and reports whether it did.
 func (c *Cluster) followMove(ctx context.Context, h *Handle) bool {
 	box, ok := c.Index.Get(h.Sandbox.ID)
-	if !ok || box.State != types.StateMigrating && box.NodeID == h.Sandbox.NodeID {
+	if moving := box.State == types.StateMigrating; !ok || moving && h.Locked || !moving && box.NodeID == h.Sandbox.NodeID {
 		return false
 	}
 	box, err := c.awaitArrival(ctx, h.Sandbox.ID)

@@ -224,7 +224,7 @@ func (c *Manager) runExpiry(ctx context.Context, d Decision, command func(contex
 	if err != nil {
 		return err
 	}
-	h := cluster.Handle{Sandbox: box, Agent: agent}
+	h := cluster.Handle{Sandbox: box, Agent: agent, Locked: true}
 	if !d.Forced {
 		defer c.holdRequests(h, d.Reason)()
 		if err := c.quiesce(ctx, box); err != nil {
