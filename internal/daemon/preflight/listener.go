@@ -131,6 +131,7 @@ func describeProcess(pid int) holder {
 	h := holder{pid: pid, name: strings.TrimSpace(string(readFile(fmt.Sprintf("/proc/%d/comm", pid))))}
 	theirs, err1 := os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
 	ours, err2 := os.Stat("/proc/self/exe")
-	h.ours = err1 == nil && err2 == nil && os.SameFile(theirs, ours)
+	tunnel := strings.HasPrefix(string(readFile(fmt.Sprintf("/proc/%d/cmdline", pid))), "cloister-tunnel\x00") // it outlives an upgrade
+	h.ours = tunnel || err1 == nil && err2 == nil && os.SameFile(theirs, ours)
 	return h
 }
