@@ -12,9 +12,12 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
 // Conn is an authenticated connection to a host.
@@ -76,12 +79,21 @@ func (m *Conn) start(ctx context.Context, text string) (*process, error) {
 		_ = s.Close()
 		return nil, fmt.Errorf("run a command on %s: %w", m.login.Name, err)
 	}
-	stop := context.AfterFunc(ctx, func() { _ = s.Close() })
+	waiting, ended := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if _ = s.Close(); retry.Wait(waiting, closeTimeout) {
+			_ = m.client().Close()
+		}
+	})
 	return &process{in, out, errOut, func() error {
+		defer ended()
 		defer stop()
 		return errors.Join(ctx.Err(), s.Wait())
 	}}, nil
 }
+
+// closeTimeout is how long a canceled command may continue before its connection is closed. OpenSSH ends no session before its command.
+const closeTimeout = 10 * time.Second
 
 func startLocal(ctx context.Context, text string) (*process, error) {
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", text) //nolint:gosec // constants and quoted words
