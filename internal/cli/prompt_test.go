@@ -50,8 +50,9 @@ func TestInterruptAtPrompt(t *testing.T) {
 	for question, args := range map[string][]string{
 		"Name: ": {"login", server}, "Password: ": {"login", server, "--user", "ada"}, "[y/N] ": {"project", "rm", "course", "--force"}, "Which one? ": {"install"},
 	} {
+		person, program := newTerminal(t)
+		t.Cleanup(func() { _ = errors.Join(person.Close(), program.Close()) })
 		t.Run(question, func(t *testing.T) {
-			person, program := newTerminal(t)
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
 			output, out := io.Pipe()
@@ -78,7 +79,7 @@ func TestInterruptAtPrompt(t *testing.T) {
 			if !echoEnabled(t, program) {
 				t.Error("terminal echo was not restored")
 			}
-			_ = person.Close() // unblocks the pending read
+			_, _ = person.WriteString("\n") // ends the pending read, which would spin after a hangup
 		})
 	}
 	if out := w.must("project", "ls"); !strings.Contains(out, "course") {

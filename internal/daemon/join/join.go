@@ -175,6 +175,7 @@ func newJoin(cfg *config.Config, o Options) (*join, error) {
 
 // clusterAddress validates a server address and adds the default port. Errors: ErrInvalid.
 func clusterAddress(text string) (string, error) {
+	text = strings.TrimSpace(text)
 	host, port, err := net.SplitHostPort(text)
 	if err != nil {
 		host, port = strings.Trim(text, "[]"), defaultClusterPort

@@ -15,7 +15,7 @@ const chooseTimeout = 5 * time.Second
 
 // SplitURLs returns the URLs of a comma-separated list.
 func SplitURLs(list string) []string {
-	all := strings.Split(list, ",")
+	all := strings.Split(strings.Trim(list, ", "), ",")
 	for i := range all {
 		all[i] = strings.TrimRight(strings.TrimSpace(all[i]), "/")
 	}
