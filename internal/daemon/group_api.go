@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -56,7 +57,7 @@ func serveIfAuthorized(w http.ResponseWriter, r *http.Request, leader, page http
 func (g *groupRole) rootHandler() http.Handler {
 	next := g.orStandalone(g.elector.Handler(true), func(n *standalone.Node) http.HandlerFunc { return asAdmin(n).ServeHTTP })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet || r.URL.Path != "/v1/servers" || g.elector.Leaderless() <= standaloneAfter {
+		if r.Method != http.MethodGet || r.URL.Path != "/v1/servers" || !g.staysLeaderless(r.Context()) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -67,6 +68,15 @@ func (g *groupRole) rootHandler() http.Handler {
 		}
 		_ = httpio.JSON(w, http.StatusOK, v1.ServersToWire(servers.Leaderless(all))) // the client may have disconnected
 	})
+}
+
+// staysLeaderless waits for the end of an election, and reports whether the cluster has had no leader for standaloneAfter.
+func (g *groupRole) staysLeaderless(ctx context.Context) bool {
+	for {
+		if d := g.elector.Leaderless(); d == 0 || d > standaloneAfter || !sleepUntil(ctx, time.Now().Add(tablePollInterval)) {
+			return d > standaloneAfter
+		}
+	}
 }
 
 // orStandalone returns a handler that uses the local API of this host's node instead of h while the cluster has no quorum.
