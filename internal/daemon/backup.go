@@ -31,7 +31,7 @@ func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files()}
 	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: source.Write, Cluster: s.Cluster, Metrics: s.metrics}
 	if d.group != nil {
-		service.Shared = s.store.Documents(serverDocuments)
+		service.Shared, service.Host = s.store.Documents(serverDocuments), cfg.NodeName
 	}
 	return backup.NewService(ctx, service), nil
 }

@@ -232,7 +232,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.connectCallbacks()
-	return s, errors.Join(s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, cfg.Dir))
+	return s, errors.Join(s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg))
 }
 
 func (s *Server) loadCeilings(ctx context.Context, cfg *Config) (err error) {
@@ -266,9 +266,9 @@ func (cfg *Config) documents(kind string) cluster.Documents {
 }
 
 // loadRestore checks for a pending restore. Otherwise it reads which nodes were online, which a backup does not record.
-func (s *Server) loadRestore(ctx context.Context, dir string) (err error) {
-	s.Restore, err = restore.New(restore.Config{
-		Dir: dir, Cluster: s.Cluster, Templates: s.Templates,
+func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
+	s.Restore, err = restore.New(ctx, restore.Config{
+		Dir: cfg.Dir, Documents: cfg.documents("restore"), Cluster: s.Cluster, Templates: s.Templates,
 		Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, VMs: s.VMs, Networks: s.Networks, Projects: s.Projects,
 	})
 	if err != nil || s.Cluster.Restoring.Load() {

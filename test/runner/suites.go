@@ -137,6 +137,7 @@ func fullSuites() []suite {
 			tests: []string{
 				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
 				"TestTermsLeakNothing", "TestReleasedClusterGrows", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner",
+				"TestLeaderWithAClosedPort", "TestBackupsOfThreeServers",
 			},
 		},
 		{

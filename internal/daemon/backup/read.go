@@ -56,6 +56,11 @@ func Open(ctx context.Context, r io.Reader, passphrase func() (string, error)) (
 		if a.plain, err = gzip.NewReader(in); err != nil {
 			return nil, damaged(err)
 		}
+		in = bufio.NewReader(a.plain)
+		if start, _ := in.Peek(len(ageMagic)); string(start) == ageMagic { // after an error, the next read fails too
+			return decrypt(in, passphrase)
+		}
+		a.plain = in
 	case len(start) <= tarMagicOffset || string(start[tarMagicOffset:]) != tarMagic:
 		return nil, errdefs.Invalidf("the file is neither a backup from `cloister backup create` nor a tar archive of a data directory")
 	}
@@ -75,6 +80,9 @@ func decrypt(in io.Reader, passphrase func() (string, error)) (*Archive, error) 
 	identity.SetMaxWorkFactor(maxWorkFactor)
 	compressed, err := age.Decrypt(in, identity)
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {
+		if text != strings.TrimSpace(text) {
+			return nil, errdefs.Deniedf("the passphrase does not decrypt this backup; it starts or ends with white space")
+		}
 		return nil, errdefs.Deniedf("the passphrase does not decrypt this backup")
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package backup_test
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"io"
@@ -282,4 +283,20 @@ func FuzzVerify(f *testing.F) {
 			t.Errorf("files remain: %v", left)
 		}
 	})
+}
+
+func TestGzippedBackupOpens(t *testing.T) {
+	s, stop := openServer(t, t.TempDir())
+	defer stop()
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err := w.Write(create(t, s, false))
+	if err = errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	a := must(open(t.Context(), packed.Bytes()))(t)
+	defer a.Close()
+	if a.Manifest.Format != 1 {
+		t.Errorf("manifest: %+v", a.Manifest)
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -54,6 +55,8 @@ type Config struct {
 	Metrics prometheus.Registerer
 	// Shared stores the last backup for all of several servers. It is nil on a single server, which uses a file.
 	Shared documents
+	// Host is the name of this server.
+	Host string
 }
 
 // documents is store.Documents.
@@ -71,6 +74,8 @@ type Service struct {
 
 	mu     sync.Mutex
 	status server.BackupStatus
+	// wroteTo means that this host has stored a backup in To.
+	wroteTo atomic.Bool
 }
 
 // NewService returns a Service. It deletes the temporary files of an interrupted backup.
@@ -79,6 +84,7 @@ func NewService(ctx context.Context, cfg Config) *Service {
 	if text, err := os.ReadFile(filepath.Join(cfg.DataDir, lastFile)); err == nil {
 		_ = json.Unmarshal(text, &s.status) // only for display
 	}
+	s.wroteTo.Store(cfg.To != nil && strings.HasPrefix(s.status.Location, cfg.To.Path("")))
 	if cfg.Shared != nil {
 		if text, err := cfg.Shared.Get(ctx, filepath.Base(lastFile)); err == nil {
 			_ = json.Unmarshal(text, &s.status) // likewise
@@ -160,7 +166,7 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, error) {
 	id := s.cfg.ClusterID[:shortID]
 	all, err := s.cfg.To.List(ctx)
-	if errors.Is(err, errdefs.ErrNotFound) && !strings.HasPrefix(s.Status().Location, s.cfg.To.Path("")) {
+	if errors.Is(err, errdefs.ErrNotFound) && !s.wroteTo.Load() {
 		err = nil // Put creates the directory, unless it had backups before: then its disk is not mounted
 	}
 	if err != nil {
@@ -193,7 +199,12 @@ func (s *Service) create(ctx context.Context, name string) error {
 	if err := s.cfg.To.Put(ctx, name, func(w io.Writer) error { return s.Write(ctx, w, passphrase, s.cfg.Images) }); err != nil {
 		return fmt.Errorf("store %s: %w", s.cfg.To.Path(name), err)
 	}
-	s.Record(ctx, s.cfg.To.Path(name))
+	s.wroteTo.Store(true)
+	location := s.cfg.To.Path(name)
+	if s.cfg.Shared != nil && filepath.IsAbs(location) {
+		location += " on " + s.cfg.Host
+	}
+	s.Record(ctx, location)
 	return nil
 }
 

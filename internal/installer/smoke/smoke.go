@@ -86,6 +86,7 @@ func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, ser
 		switch {
 		case unknown == nil && !joined && (n.State == "down" || n.State == "suspect"):
 			found[i].Detail = "this is the server's node from before a restore"
+			found[i].Remedy = "join its host again or, if its data is lost, run `" + found[i].Remedy + "`"
 		case stale[n.ID]:
 			found[i].Detail, found[i].Remedy = NotReconnected, "start it or, if it is lost, run `"+found[i].Remedy+"`"
 		default:

@@ -32,7 +32,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
-// markerFile exists in the server's directory while a restore is pending.
+// markerFile exists in the server's directory from a restore until the next start. A document of that name then replaces it.
 const markerFile = "restore-pending.json"
 
 // marker is the content of markerFile.
@@ -62,6 +62,7 @@ func IsPending(dir string) bool {
 type Config struct {
 	// Dir is the server's directory. It is empty on a node.
 	Dir       string
+	Documents cluster.Documents
 	Cluster   *cluster.Cluster
 	Templates *templates.Manager
 	Sandboxes *sandboxes.Manager
@@ -80,22 +81,38 @@ type Manager struct {
 	mu sync.Mutex
 }
 
-// New returns a Manager, and sets Cluster.Restoring if the directory is marked.
-func New(cfg Config) (*Manager, error) {
+// New returns a Manager, and sets Cluster.Restoring if a restore is pending.
+func New(ctx context.Context, cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg}
 	if cfg.Dir == "" {
 		return m, nil
 	}
-	text, err := os.ReadFile(filepath.Join(cfg.Dir, markerFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
+	if err := m.storeMarker(ctx); err != nil {
+		return nil, fmt.Errorf("store the pending restore: %w", err)
 	}
+	stored, err := cfg.Documents.List(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("check for a pending restore: %w", err)
 	}
+	text, pending := stored[markerFile]
 	_ = json.Unmarshal(text, &m.marker) // the time is only for display
-	cfg.Cluster.Restoring.Store(true)
+	cfg.Cluster.Restoring.Store(pending)
 	return m, nil
+}
+
+// storeMarker moves the marker from the directory into the store, so that servers that join have it too.
+func (m *Manager) storeMarker(ctx context.Context) error {
+	text, err := os.ReadFile(filepath.Join(m.cfg.Dir, markerFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = m.cfg.Documents.Put(ctx, markerFile, text)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(filepath.Join(m.cfg.Dir, markerFile)), durable.SyncDir(m.cfg.Dir))
 }
 
 // reconcileInterval is how often Run checks for nodes that have reconnected.
@@ -136,7 +153,7 @@ func (m *Manager) nodes() (reported, silent []types.NodeID) {
 
 func (m *Manager) requireServer() error {
 	if m.cfg.Dir == "" {
-		return errdefs.Unsupportedf("this host is not a server: run the command on the server")
+		return errdefs.Unsupportedf("this host is not a server, or the servers have no leader: see `cloister server ls` on a server")
 	}
 	return nil
 }
@@ -154,11 +171,11 @@ func (m *Manager) Finish(ctx context.Context, force bool) error {
 		d := st.Differences[i]
 		return errdefs.Conflictf("finishing can delete data that is newer than the backup, such as that of %s %s: see `cloister restore status`", d.Kind, d.ID)
 	}
-	if err := os.Remove(filepath.Join(m.cfg.Dir, markerFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := m.cfg.Documents.Delete(ctx, markerFile); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
 	m.cfg.Cluster.Restoring.Store(false)
 	m.cfg.Cluster.Emit(ctx, cluster.Event{Type: "restore_finished", Message: "the restore is finished"})
 	m.cfg.Sandboxes.SweepAll(ctx)
-	return durable.SyncDir(m.cfg.Dir)
+	return nil
 }

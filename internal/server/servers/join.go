@@ -108,9 +108,6 @@ func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admi
 	if differs := differences(joiner.Settings, m.cfg.Self().Settings); len(differs) > 0 {
 		return joiner, errdefs.Invalidf("all servers must have the same settings, but on this host %s", strings.Join(differs, ", and "))
 	}
-	if m.cfg.Cluster.Restoring.Load() {
-		return joiner, errdefs.Conflictf("a restore is pending: run `cloister restore finish` on the server first")
-	}
 	if err := ProbeStorePort(ctx, joiner.StoreAddress); err != nil {
 		return joiner, errdefs.Invalidf("server %s cannot reach this host's store port: %v", m.cfg.Self().Name, err)
 	}
