@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,6 +55,7 @@ func Recover(ctx context.Context, cfg *config.Config, opt Options, force bool) (
 	if err := d.copyReplica(ctx, &r, force); err != nil {
 		return r, errors.Join(err, os.RemoveAll(r.Replaced))
 	}
+	slices.Sort(r.Dropped)
 	if err := restore.Mark(d.path("server"), time.Time{}); err != nil {
 		return r, err
 	}
