@@ -49,7 +49,7 @@ func (e *electing) Put(ctx context.Context, _, _ string, _ ...clientv3.OpOption)
 func TestAuditHeadOfAReplicaDoesNotOutlastAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := &electing{drops: 3}
-		ar := &AuditRecords{base: &base{client: &clientv3.Client{KV: localReads{kv}}}, server: "aaaaaa"}
+		ar := &AuditRecords{base: &base{client: &clientv3.Client{KV: localReads{KV: kv}}}, server: "aaaaaa"}
 		brief, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		began := time.Now()
