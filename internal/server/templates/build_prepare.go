@@ -42,6 +42,8 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 			return err
 		}
 	}
+	ceiling := bd.cluster.Ceilings.Of(bd.Builds.get(t.build).project) // it may have changed while the build was queued
+	t.message.Egress = wire.EgressToWire(ceiling.Narrow(wire.EgressFromWire(t.message.GetEgress())))
 	node, err := bd.nodeFor(t.message)
 	if err != nil {
 		return err

@@ -16,7 +16,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
-// TestBuildQueue fills one project's queue. Later projects must not wait behind it, and a canceled build must never start.
+// TestBuildQueue fills one project's queue. Later projects must not wait behind it, and a canceled build must never start. A
+// new outbound ceiling applies to queued builds.
 func TestBuildQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits.MaxBuilds = 1 })
@@ -44,6 +45,7 @@ func TestBuildQueue(t *testing.T) {
 		if err := c.Templates.CancelBuild(t.Context(), greedy[1]); err != nil {
 			t.Fatal(err)
 		}
+		c.Server.Cluster.Ceilings.Set("third", &types.EgressCeiling{})
 		for _, id := range slices.Concat([]string{second, third, greedy[0]}, greedy[2:]) {
 			c.Node.FinishBuild(id, "sha256:1", "")
 			if b, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil || b.State != types.BuildReady {
@@ -53,8 +55,8 @@ func TestBuildQueue(t *testing.T) {
 		}
 		want := slices.Concat([]string{greedy[0], second, third}, greedy[2:])
 		for i, r := range c.Node.Requests()[before:] {
-			if r.GetBuildId() != want[i] {
-				t.Fatalf("build %d on the node is %s, want %s", i, r.GetBuildId(), want[i])
+			if r.GetBuildId() != want[i] || (r.GetEgress() != nil) != (want[i] == third) {
+				t.Fatalf("build %d on the node is %v, want %s", i, r, want[i])
 			}
 		}
 	})
