@@ -27,6 +27,9 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 		return types.Sandbox{}, err
 	}
 	defer release()
+	if box, _ := c.cluster.Index.Get(id); box.State == types.StateMigrating { // see cluster.Handle.Locked
+		return types.Sandbox{}, errdefs.Unavailablef("the move of sandbox %s was interrupted; retry in a few seconds", id)
+	}
 	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
