@@ -122,6 +122,9 @@ func (c *Cluster) locateMoved(ctx context.Context, id types.SandboxID, asked typ
 	if err := c.ReloadPlacement(ctx, id); err != nil {
 		return types.Sandbox{}, fmt.Errorf("find sandbox %s: %w", id, err)
 	}
+	if r, _ := c.Records.Replica(id); r.Returning { // its new node has not received it yet
+		return types.Sandbox{}, c.recovering(id, r.Home)
+	}
 	node := c.HomeOf(id)
 	agent, ok := c.agents.Agent(node)
 	if node == asked || !ok {
