@@ -35,7 +35,8 @@ const (
 )
 
 func (b *bench) loaded(ctx context.Context) (Result, error) { return b.withData(ctx, heapMiB, true) }
-func (b *bench) large(ctx context.Context) (Result, error)  { return b.withData(ctx, largeMiB, false) }
+
+func (b *bench) large(ctx context.Context) (Result, error) { return b.withData(ctx, largeMiB, false) }
 
 // withData measures a sandbox whose memory changes little between saves.
 func (b *bench) withData(ctx context.Context, mib int64, fork bool) (Result, error) {

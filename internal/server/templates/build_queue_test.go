@@ -45,7 +45,7 @@ func TestBuildQueue(t *testing.T) {
 		if err := c.Templates.CancelBuild(t.Context(), greedy[1]); err != nil {
 			t.Fatal(err)
 		}
-		c.Server.Cluster.Ceilings.Set("third", &types.EgressCeiling{})
+		c.Cluster.Ceilings.Set("third", &types.EgressCeiling{})
 		for _, id := range slices.Concat([]string{second, third, greedy[0]}, greedy[2:]) {
 			c.Node.FinishBuild(id, "sha256:1", "")
 			if b, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil || b.State != types.BuildReady {

@@ -46,7 +46,7 @@ type copier struct {
 }
 
 func startCopier(ctx context.Context, program string, out *os.File, sources []*os.File) (c *copier, err error) {
-	c = &copier{cmd: exec.CommandContext(ctx, program)} //nolint:gosec // this binary or the sentry
+	c = &copier{cmd: exec.CommandContext(ctx, program)}
 	c.cmd.Args, c.cmd.Env = []string{copierName, strconv.Itoa(len(sources))}, []string{}
 	c.cmd.ExtraFiles, c.cmd.Stdout = append([]*os.File{out}, sources...), &c.out
 	c.cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}

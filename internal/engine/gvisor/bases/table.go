@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// MaxBases limits the bases of a checkpoint, and MaxExtents its extents.
-	MaxBases   = 8
+	// MaxBases limits the bases of a checkpoint.
+	MaxBases = 8
+	// MaxExtents limits its extents.
 	MaxExtents = 1 << 17
 
 	pageBytes = 4096
