@@ -4416,6 +4416,8 @@ export interface components {
             /** Format: date-time */
             started_at: string;
             templates: number;
+            /** @description Sandboxes share no memory until `cloister upgrade --finish`. Only for cluster administrators. */
+            upgrade_pending?: boolean;
             version: string;
         };
         /** @description Selects the next leader. */
