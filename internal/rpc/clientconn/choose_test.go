@@ -17,9 +17,10 @@ func TestChoose(t *testing.T) {
 	isolated := serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	crashed := serve(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	for list, want := range map[string]string{
-		crashed + "," + frozen + "," + isolated + ", " + ready + "/": ready,
-		isolated + "," + crashed:                                     isolated,
-		frozen:                                                       frozen,
+		crashed + "," + frozen + "," + isolated + ", " + ready + "/,": ready,
+
+		isolated + "," + crashed: isolated,
+		frozen:                   frozen,
 	} {
 		if got := New(list, "", "").base; got != want {
 			t.Errorf("server of %s: %s, want %s", list, got, want)
