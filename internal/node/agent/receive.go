@@ -201,6 +201,9 @@ func (mv *mover) forgetCopy(ctx context.Context, in *instance, below int64) erro
 	}
 	defer mv.release(in)
 	switch r := in.record(); {
+	case r.Last.Type == "killed" && r.Last.Sequence > mv.journal.Totals().Acknowledged:
+		// After a success, the server would ignore the kill, and a recovered copy would remain.
+		return errdefs.Unavailablef("node %s has not reported the kill of sandbox %s yet", mv.node, in.id)
 	case r.State.Ended() || !mv.has(in):
 		return nil
 	case below > 0 && r.Generation >= below:
