@@ -55,9 +55,9 @@ func BenchmarkCreateWithServers(b *testing.B) {
 	apis := []*client.Client{one.Client(), leader.Client(), three.Others(leader)[0].Client()}
 	request := client.CreateSandboxRequest{Metadata: map[string]string{"cloister.dev/node-selector": "cloister.dev/hostname=node1"}}
 	took := make([][]time.Duration, len(apis))
-	for range 101 {
+	for range 41 {
 		for i, api := range apis {
-			<-time.After(200 * time.Millisecond)
+			<-time.After(600 * time.Millisecond) // a refill starts 150 ms after a create
 			began := time.Now()
 			box, err := api.CreateSandbox(b.Context(), request)
 			took[i] = append(took[i], time.Since(began))
