@@ -57,6 +57,11 @@ type Node struct {
 	Machine Resources `json:"machine"`
 	// Drain is set once a drain has started.
 	Drain *Drain `json:"drain,omitempty"`
+	// VMs counts the VMs whose disks are on the node. VMMemoryBytes is the memory of those that are on.
+	VMs           int   `json:"vms,omitempty"`
+	VMMemoryBytes int64 `json:"vm_memory_bytes,omitempty"`
+	// VMMemoryLimitBytes limits VMMemoryBytes. It is 0 if only Capacity applies.
+	VMMemoryLimitBytes int64 `json:"vm_memory_limit_bytes,omitempty"`
 }
 
 // Taint prevents a node from receiving sandboxes that do not tolerate it.

@@ -51,6 +51,23 @@ type VM struct {
 	CreatedBy string `json:"created_by,omitempty"`
 	// Egress are its outbound rules.
 	Egress *EgressLists `json:"egress,omitempty"`
+	// Readiness is set while State is "running": "booting", "ready" once the guest agent responds, or "no_agent" if it has not responded in
+	// time. Nodes of version 0.2 do not report it.
+	Readiness string `json:"readiness,omitempty"`
+	// Firmware, Devices, TPM and ISOs are described at [CreateVMRequest].
+	Firmware string   `json:"firmware,omitempty"`
+	Devices  string   `json:"devices,omitempty"`
+	TPM      bool     `json:"tpm,omitempty"`
+	ISOs     []string `json:"isos,omitempty"`
+	// Protected blocks deletion and rollback.
+	Protected bool `json:"protected,omitempty"`
+	// Owner is the user who created it.
+	Owner string `json:"owner,omitempty"`
+	// Network is its private network, and NetworkAddress its address there.
+	Network        string `json:"network,omitempty"`
+	NetworkAddress string `json:"network_address,omitempty"`
+	// Keyboard is the keyboard layout of its image, such as "us", if known.
+	Keyboard string `json:"keyboard,omitempty"`
 }
 
 // VMSnapshot is a snapshot of a VM's disk.
@@ -68,8 +85,9 @@ type CreateVMSnapshotRequest struct {
 // CreateVMRequest is the body of POST /v1/vms.
 type CreateVMRequest struct {
 	// Name is a host name: 1 to 63 characters of a-z, 0-9 and '-'.
-	Name  string `json:"name"`
-	Image string `json:"image"`
+	Name string `json:"name"`
+	// Image is the disk's initial content. It may be empty if ISOs is set, for a blank disk.
+	Image string `json:"image,omitempty"`
 	// CPUs defaults to 2, and MemoryBytes to 2 GiB. DiskBytes defaults to 10 GiB, or more if the image needs it.
 	CPUs        int   `json:"cpus,omitempty"`
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
@@ -96,6 +114,14 @@ type CreateVMRequest struct {
 	Metadata map[string]string `json:"metadata,omitempty"`
 	// Egress are the outbound rules. The default is internet access.
 	Egress *EgressLists `json:"egress,omitempty"`
+	// ISOs names up to two images for the CD drives. The VM boots from the first while its disk is not bootable.
+	ISOs []string `json:"isos,omitempty"`
+	// Firmware is "bios", "uefi" or "uefi-secure". The default is the image's, or "bios".
+	Firmware string `json:"firmware,omitempty"`
+	// Devices is "virtio", or "compatible" for devices that Windows has drivers for. The default is the image's, or "virtio".
+	Devices string `json:"devices,omitempty"`
+	// TPM adds a TPM 2.0.
+	TPM bool `json:"tpm,omitempty"`
 }
 
 // CreatedVM is a new VM. The server returns the password only once.
@@ -114,6 +140,10 @@ type UpdateVMRequest struct {
 	CPUs        *int   `json:"cpus,omitempty"`
 	MemoryBytes *int64 `json:"memory_bytes,omitempty"`
 	DiskBytes   *int64 `json:"disk_bytes,omitempty"`
+	// Protected blocks deletion and rollback.
+	Protected *bool `json:"protected,omitempty"`
+	// ISOs replaces the images in the CD drives of a stopped VM. An empty list ejects them.
+	ISOs *[]string `json:"isos,omitempty"`
 }
 
 // DuplicateVMRequest is the body of POST /v1/vms/{id}/duplicate.
@@ -164,7 +194,7 @@ type VMCredential struct {
 
 // CreateVMCredentialRequest is the body of POST /v1/vms/{id}/credentials.
 type CreateVMCredentialRequest struct {
-	// Name identifies the holder: 1 to 63 letters, digits, '.', '_', '@' and '-'.
+	// Name identifies the holder: 1 to 63 characters without a slash.
 	Name string `json:"name"`
 	// TTLSeconds is the credential's lifetime. The default is one day.
 	TTLSeconds int64 `json:"ttl_seconds,omitempty"`
@@ -177,6 +207,8 @@ type CreatedVMCredential struct {
 	Secret string `json:"secret"`
 	// SSHAddress is the HOST:PORT of the SSH gateway. It is empty if the gateway is disabled.
 	SSHAddress string `json:"ssh_address,omitempty"`
+	// Link opens the VM's console in a browser. It contains the secret.
+	Link string `json:"link,omitempty"`
 }
 
 // RecoverVMRequest is the optional body of POST /v1/orphans/vms/{id}/recover.
@@ -195,11 +227,18 @@ func (c *Client) GetVM(ctx context.Context, ref string) (VM, error) {
 
 func vmPath(ref string) string { return "/v1/vms/" + url.PathEscape(ref) }
 
+// errOldVMServer is for options that a server of version 0.2 ignores. Such a server reports no firmware.
+var errOldVMServer = errors.New("the server does not support VM hardware options or protection: upgrade it")
+
 // CreateVM creates and starts a VM.
 func (c *Client) CreateVM(ctx context.Context, req CreateVMRequest) (CreatedVM, error) {
 	var out CreatedVM
 	_, err := c.call(ctx, http.MethodPost, "/v1/vms", req, &out)
-	if ignored := req.Egress.checkApplied(out.Egress); err == nil && ignored != nil {
+	ignored := req.Egress.checkApplied(out.Egress)
+	if out.Firmware == "" && (req.Firmware != "" || req.Devices != "" || req.TPM || len(req.ISOs) > 0) {
+		ignored = errOldVMServer
+	}
+	if err == nil && ignored != nil {
 		return CreatedVM{}, errors.Join(ignored, c.DeleteVM(ctx, out.ID))
 	}
 	return out, err
@@ -209,6 +248,9 @@ func (c *Client) CreateVM(ctx context.Context, req CreateVMRequest) (CreatedVM, 
 func (c *Client) UpdateVM(ctx context.Context, ref string, req UpdateVMRequest) (VM, error) {
 	var out VM
 	_, err := c.call(ctx, http.MethodPatch, vmPath(ref), req, &out)
+	if err == nil && out.Firmware == "" && (req.Protected != nil || req.ISOs != nil) {
+		err = errOldVMServer
+	}
 	return out, err
 }
 
@@ -233,7 +275,7 @@ func (c *Client) MoveVM(ctx context.Context, ref, node string) (VM, error) {
 	return out, err
 }
 
-// SnapshotVM creates a snapshot of a stopped VM's disk.
+// SnapshotVM creates a snapshot of a VM's disk. The VM may be running.
 func (c *Client) SnapshotVM(ctx context.Context, ref, name string) (VM, error) {
 	var out VM
 	_, err := c.call(ctx, http.MethodPost, vmPath(ref)+"/snapshots", CreateVMSnapshotRequest{Name: name}, &out)
@@ -378,6 +420,10 @@ type DiskImage struct {
 	Digest string `json:"digest"`
 	// Format is "qcow2" or "raw".
 	Format string `json:"format"`
+	// Kind is "iso" for a CD, "hybrid-iso" for a CD that also boots as a disk, and empty for a disk.
+	Kind string `json:"kind,omitempty"`
+	// Firmware is the default for its VMs. It is "uefi" for a disk that BIOS cannot boot.
+	Firmware string `json:"firmware,omitempty"`
 	// Bytes is the file's size. DiskBytes is the minimum size of a VM's disk.
 	Bytes     int64     `json:"bytes"`
 	DiskBytes int64     `json:"disk_bytes"`
@@ -399,6 +445,12 @@ type CreateDiskImageRequest struct {
 	URL string `json:"url,omitempty"`
 	// Debian is a suite, such as "bookworm", from whose packages the server builds the image in the background.
 	Debian string `json:"debian,omitempty"`
+	// VM is the name or ID of a stopped VM, whose disk the server copies in the background.
+	VM string `json:"vm,omitempty"`
+	// Catalog is a name from [Client.ListCatalogImages]. The server downloads and verifies the image in the background.
+	Catalog string `json:"catalog,omitempty"`
+	// Checksums is the URL of a list of SHA-256 or SHA-512 checksums, against which the server verifies URL.
+	Checksums string `json:"checksums,omitempty"`
 }
 
 // ListDiskImages returns all disk images, sorted by name.
@@ -413,6 +465,11 @@ func (c *Client) GetDiskImage(ctx context.Context, name string) (DiskImage, erro
 
 // CreateDiskImage creates a disk image from an uploaded file, or starts to create one from a URL or from Debian packages.
 func (c *Client) CreateDiskImage(ctx context.Context, req CreateDiskImageRequest) (DiskImage, error) {
+	if req.Checksums != "" { // a server of version 0.2 would import the file unverified
+		if _, err := c.ListCatalogImages(ctx); IsNotFound(err) {
+			return DiskImage{}, errors.New("the server does not verify checksums: upgrade it")
+		}
+	}
 	var out DiskImage
 	_, err := c.call(ctx, http.MethodPost, "/v1/images", req, &out)
 	return out, err

@@ -14,6 +14,10 @@ type Workshop struct {
 	// Name is unique within the project.
 	Name    string `json:"name"`
 	Project string `json:"project,omitempty"`
+	// Title is free text that participants see instead of the name.
+	Title string `json:"title,omitempty"`
+	// Owner is the user who created it.
+	Owner string `json:"owner,omitempty"`
 	// Template or Image is the source of the participants' sandboxes or VMs.
 	Template string `json:"template,omitempty"`
 	Image    string `json:"image,omitempty"`
@@ -60,6 +64,10 @@ type RosterEntry struct {
 type CreateWorkshopRequest struct {
 	// Name is 1 to 40 characters of a-z, 0-9 and '-'.
 	Name string `json:"name"`
+	// Title is free text that participants see instead of the name.
+	Title string `json:"title,omitempty"`
+	// UserData is cloud-init user data for each VM.
+	UserData string `json:"user_data,omitempty"`
 	// Set Template for sandboxes, or Image for VMs. The default is the template "base".
 	Template string `json:"template,omitempty"`
 	Image    string `json:"image,omitempty"`
@@ -101,6 +109,7 @@ type UpdateWorkshopRequest struct {
 	Places   int       `json:"places,omitempty"`
 	// Instructions replaces the instructions. Participants see the change immediately.
 	Instructions *string `json:"instructions,omitempty"`
+	Title        *string `json:"title,omitempty"`
 }
 
 // InviteParticipantsRequest is the body of POST /v1/workshops/{id}/participants.
@@ -156,6 +165,11 @@ type WorkshopSeat struct {
 	Instructions string    `json:"instructions,omitempty"`
 	// Token works as an API key for the seat. Only the response to a join has it, and only if it sets no cookie.
 	Token string `json:"token,omitempty"`
+	// Title is the workshop's title, if it has one.
+	Title string `json:"title,omitempty"`
+	// ProxyURL and Domain locate the ports of the sandbox or VM, as in [Status].
+	ProxyURL string `json:"proxy_url,omitempty"`
+	Domain   string `json:"domain,omitempty"`
 }
 
 func workshopPath(ref string) string { return "/v1/workshops/" + url.PathEscape(ref) }
@@ -245,5 +259,12 @@ func (c *Client) GetOwnSeat(ctx context.Context, id string) (WorkshopSeat, error
 func (c *Client) ResetOwnSeat(ctx context.Context, id string) (WorkshopSeat, error) {
 	var out WorkshopSeat
 	_, err := c.call(ctx, http.MethodPost, workshopPath(id)+"/place/reset", nil, &out)
+	return out, err
+}
+
+// RestartOwnSeat restarts the sandbox or VM of the seat whose token is the client's key. Its files are retained.
+func (c *Client) RestartOwnSeat(ctx context.Context, id string) (WorkshopSeat, error) {
+	var out WorkshopSeat
+	_, err := c.call(ctx, http.MethodPost, workshopPath(id)+"/place/restart", nil, &out)
 	return out, err
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -42,7 +43,7 @@ func TestTablesLineUp(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(table), "\n")
 	for i := 0; i+1 < len(lines); i += 2 {
 		head, body := lines[i], lines[i+1]
-		for _, name := range strings.Fields(head)[1:] {
+		for _, name := range regexp.MustCompile(` {2,}`).Split(head, -1)[1:] {
 			at := strings.Index(head, " "+name) + 1
 			if at >= len(body) || body[at] == ' ' || body[at-1] != ' ' {
 				t.Errorf("column %s does not line up:\n%s\n%s", name, head, body)

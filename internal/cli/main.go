@@ -164,6 +164,7 @@ func root(a *command.App) *cobra.Command {
 		}
 	}
 	groupCommands(root)
+	confirmDestructive(a, root)
 	addTemplateFuncs()
 	usage := strings.Replace(root.UsageTemplate(), ".LocalFlags.FlagUsages", "flagUsages .LocalFlags", 1)
 	root.SetUsageTemplate(usage + "{{if not .HasParent}}\n" + exitCodeHelp + "\n{{end}}")

@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/overlay/relay"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
+	"github.com/cloister-dev/cloister/internal/node/vmm/firmware"
 	"github.com/cloister-dev/cloister/internal/node/vmm/service"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
@@ -32,8 +33,12 @@ import (
 
 // buildVMs builds the node's VM manager, and advertises VM support if the host has it.
 func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal, cfg *agent.Config) error {
-	var err error
+	_, memory, err := capacityOf(d.cfg)
+	if err != nil {
+		return err
+	}
 	n.vms, err = vmm.New(ctx, vmm.Config{
+		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory,
 		Dir: d.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: jr, Resolvers: resolvers(d.cfg), Logger: d.log,
 		Agent: func() ([]byte, error) {
 			read, err := d.binaries.agent(context.WithoutCancel(ctx))
@@ -53,7 +58,13 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 		return nil // the node runs without VMs
 	}
 	cfg.Engines = append(cfg.Engines, engine.Caps{Name: vms.EngineName, Version: tools.Version, Capabilities: []string{string(tools.Accel)}})
-	labels := map[string]string{vms.LabelAccel: string(tools.Accel), vms.LabelNetworks: "true"}
+	labels := map[string]string{vms.LabelAccel: string(tools.Accel), vms.LabelNetworks: "true", vms.LabelHardware: "true"}
+	if _, err := firmware.Find(false); err == nil {
+		labels[vms.LabelUEFI] = "true"
+	}
+	if _, err := vmm.FindTPM(); err == nil {
+		labels[vms.LabelTPM] = "true"
+	}
 	maps.Copy(labels, cfg.Labels)
 	cfg.Labels = labels
 	return nil

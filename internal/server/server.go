@@ -37,6 +37,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/secrets"
 	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/templates"
+	"github.com/cloister-dev/cloister/internal/server/utilization"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -86,6 +87,8 @@ type Config struct {
 	Workshops workshop.Records
 	// ConvertImage converts disk images from other formats. It may be nil.
 	ConvertImage vmimages.Convert
+	// ReadImageHead reads the partition tables of qcow2 images. It may be nil.
+	ReadImageHead vmimages.ReadHead
 	// ReplicateImage copies a new disk image to the other servers. It is nil on a single server.
 	ReplicateImage vmimages.Replicate
 	// DebianImage builds disk images from Debian packages. It may be nil.
@@ -166,6 +169,8 @@ type Server struct {
 	Workshops  *workshop.Manager
 	Migration  *migration.Migrator
 	Nodes      *nodes.Manager
+	// Utilization has the recent resource use of the nodes.
+	Utilization *utilization.History
 	// Servers is set by the daemon. It is nil on a node.
 	Servers *servers.Manager
 	Restore *restore.Manager
@@ -204,7 +209,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
 	}
-	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
+	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
 	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keys.vms, SSHAddress: cfg.VMSSHAddress})
 	s.Liveness = liveness.New(s.Cluster, cfg.Presences)
 	s.Membership = membership.New(s.Cluster, s.Templates, s.Liveness, membership.Config{
@@ -221,7 +226,8 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
-	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs})
+	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, SpoolDir: cfg.Dir})
+	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
@@ -290,7 +296,7 @@ const pruneEvery = time.Minute
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -65,10 +66,10 @@ func nodeTable(w io.Writer, all []client.Node, showLabels bool) {
 		}
 		command.Row(w, cells...)
 	}
-	line("LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "CPU", "MEMORY", "DISK", "FREE DISK", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN")
+	line("LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "VMS", "CPU USED", "MEMORY USED", "FREE DISK", "ALLOCATED", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN")
 	for _, n := range all {
-		line(command.Pairs(n.Labels), n.ID, n.Name, nodeState(n), strconv.Itoa(n.Sandboxes), strconv.Itoa(n.Warm), share(n, cpuShare),
-			share(n, memoryShare), share(n, diskShare), freeDisk(n), clock(n), strings.Join(n.Engines, ","), taints(n), n.Version, command.OrDash(n.Address), command.Ago(n.LastSeenAt))
+		line(command.Pairs(n.Labels), n.ID, n.Name, nodeState(n), strconv.Itoa(n.Sandboxes), strconv.Itoa(n.Warm), strconv.Itoa(n.VMs),
+			physical(n, cpuShare), physical(n, memoryShare), freeDisk(n), allocated(n), clock(n), strings.Join(n.Engines, ","), taints(n), n.Version, command.OrDash(n.Address), command.Ago(n.LastSeenAt))
 	}
 }
 
@@ -124,9 +125,25 @@ func clock(n client.Node) string {
 	return "-"
 }
 
-// share formats a node's allocated and total amount of a resource.
+// physical formats the measured use and the physical amount of a resource.
+func physical(n client.Node, part func(client.Resources) string) string {
+	if !hasUsage(n) {
+		return "-/" + part(n.Machine)
+	}
+	used := client.Resources{MilliCPU: int64(n.UsedCPU*float64(n.Machine.MilliCPU)) / 100 * 100, MemoryBytes: int64(n.UsedMemory * float64(n.Machine.MemoryBytes))}
+	return part(used) + "/" + part(n.Machine)
+}
+
+// allocated formats the highest allocation among the resources, as a share of the overcommitted limit.
+func allocated(n client.Node) string {
+	ratio := func(used, limit int64) float64 { return float64(used) / float64(max(1, limit)) }
+	a, c := n.Allocated, n.Capacity
+	return percent(max(ratio(a.MilliCPU, c.MilliCPU), ratio(a.MemoryBytes, c.MemoryBytes), ratio(a.DiskBytes, c.DiskBytes)))
+}
+
+// share formats a node's allocated amount of a resource, and its limit.
 func share(n client.Node, part func(client.Resources) string) string {
-	return part(n.Allocated) + "/" + part(n.Capacity)
+	return part(n.Allocated) + "/" + part(n.Capacity) + " allocated, with overcommit"
 }
 
 func taints(n client.Node) string {
@@ -181,9 +198,10 @@ func (nc nodeCommands) printNode(n client.Node) error {
 				command.Row(w, "not moved", f.ID+": "+f.Reason)
 			}
 		}
-		command.Row(w, "cpu", share(n, cpuShare)+", "+usage(n, n.UsedCPU))
-		command.Row(w, "memory", share(n, memoryShare)+", "+usage(n, n.UsedMemory))
-		command.Row(w, "disk", share(n, diskShare)+", "+usage(n, n.UsedDisk)+", "+freeDisk(n)+" free")
+		command.Row(w, "cpu", cpuShare(n.Machine)+" cores, "+usage(n, n.UsedCPU)+"; "+share(n, cpuShare))
+		command.Row(w, "memory", memoryShare(n.Machine)+", "+usage(n, n.UsedMemory)+"; "+share(n, memoryShare))
+		command.Row(w, "disk", diskShare(n.Machine)+", "+usage(n, n.UsedDisk)+", "+freeDisk(n)+" free; "+share(n, diskShare))
+		command.Row(w, "vms", fmt.Sprintf("%d, running with %s of memory (limit %s)", n.VMs, command.Size(n.VMMemoryBytes), command.Size(cmp.Or(n.VMMemoryLimitBytes, n.Capacity.MemoryBytes))))
 		if n.DiskPressure != "" {
 			command.Row(w, "disk pressure", n.DiskPressure)
 		}

@@ -52,7 +52,7 @@ func TestNodesShowFreeDiskAndClock(t *testing.T) {
 		n.Machine.DiskBytes = 8 << 30
 		var table strings.Builder
 		nodeTable(&table, []client.Node{n}, false)
-		if !strings.Contains(table.String(), "\t2GiB\t"+want+"\t") {
+		if !strings.Contains(table.String(), "\t2GiB\t0%\t"+want+"\t") {
 			t.Errorf("%q; want 2GiB free, and the clock as %s", table.String(), want)
 		}
 	}

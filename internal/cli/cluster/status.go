@@ -57,7 +57,13 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 }
 
 func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client.Status) {
-	statusTable(w, st)
+	var now client.UtilizationSample
+	if st.Project == "" && st.Member == nil {
+		if samples, _ := api.GetUtilization(ctx, ""); len(samples) > 0 { // older servers have none
+			now = samples[len(samples)-1]
+		}
+	}
+	statusTable(w, st, now)
 	if st.Project != "" {
 		return
 	}
@@ -67,7 +73,7 @@ func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client
 	}
 }
 
-func statusTable(w io.Writer, st client.Status) {
+func statusTable(w io.Writer, st client.Status, now client.UtilizationSample) {
 	ready := "starting"
 	switch {
 	case st.Ready:
@@ -99,9 +105,16 @@ func statusTable(w io.Writer, st client.Status) {
 		command.Row(w, "to upgrade", strings.Join(st.Behind, ", ")+": until then, members keep the broader permissions of their version")
 	}
 	inProjectRows(w, &st)
-	command.Row(w, "cpu", fmt.Sprintf("%s of %s admitted", command.CPUs(st.Allocated.MilliCPU), command.CPUs(st.Capacity.MilliCPU)))
-	command.Row(w, "memory", fmt.Sprintf("%s of %s admitted", command.Size(st.Allocated.MemoryBytes), command.Size(st.Capacity.MemoryBytes)))
-	command.Row(w, "disk", fmt.Sprintf("%s of %s admitted", command.Size(st.Allocated.DiskBytes), command.Size(st.Capacity.DiskBytes)))
+	resource := func(name string, part func(client.Resources) string) {
+		text := part(st.Allocated) + " of " + part(st.Capacity) + " admitted, with overcommit"
+		if now.Total.MilliCPU > 0 {
+			text = part(now.Used) + " of " + part(now.Total) + " in use; " + text
+		}
+		command.Row(w, name, text)
+	}
+	resource("cpu", cpuShare)
+	resource("memory", memoryShare)
+	resource("disk", diskShare)
 	if st.Backup != nil {
 		backupRows(w, &st)
 	}

@@ -9,7 +9,10 @@ import (
 	"os"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
 // ErrNotConfirmed is returned when the user declines a prompt.
@@ -47,4 +50,18 @@ func promptYesNo(in io.Reader, out io.Writer, question string) error {
 		return nil
 	}
 	return ErrNotConfirmed
+}
+
+// Destructive makes a command prompt on a terminal, and adds --yes to skip the prompt. Without a terminal, the command proceeds.
+// question has one %s for the arguments.
+func (a *App) Destructive(question string, c *cobra.Command) {
+	yes, run := c.Flags().BoolP("yes", "y", false, "skip the confirmation prompt"), c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if !*yes {
+			if err := a.Confirm(c.Context(), fmt.Sprintf(question, clientconn.Printable(strings.Join(args, ", ")))); err != nil {
+				return err
+			}
+		}
+		return run(c, args)
+	}
 }

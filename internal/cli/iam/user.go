@@ -38,6 +38,7 @@ func (a iamCommands) userCommand() *cobra.Command {
 
 func (a iamCommands) userCreate() *cobra.Command {
 	req, ttl, file, existing := client.CreateUserRequest{}, time.Duration(0), "", ""
+	var encoding string
 	c := command.WithCSV(&cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a user and print an invitation link",
@@ -65,7 +66,7 @@ func (a iamCommands) userCreate() *cobra.Command {
 			}
 			req.Project, req.LinkTTLSeconds = a.Target.Project, seconds(ttl)
 			if file != "" {
-				return a.createAll(c.Context(), rosterFlags{file, existing, req})
+				return a.createAll(c.Context(), rosterFlags{file, encoding, existing, req})
 			}
 			if a.Output == command.FormatCSV {
 				return &command.UsageError{Err: errors.New("output format csv requires --file")}
@@ -82,7 +83,8 @@ func (a iamCommands) userCreate() *cobra.Command {
 			return a.showInvited(u)
 		},
 	})
-	c.Flags().StringVarP(&file, "file", "f", "", "CSV `file` of users, or - for standard input")
+	c.Flags().StringVarP(&file, "file", "f", "", "CSV or .xlsx `file` of users, or - for standard input")
+	command.EncodingVar(c, &encoding)
 	c.Flags().StringVar(&existing, "existing", existingRefuse, "with --file, the `action` for existing users: refuse the file, or skip creating them and assign the role")
 	_ = c.RegisterFlagCompletionFunc("existing", cobra.FixedCompletions([]string{existingRefuse, existingSkip}, cobra.ShellCompDirectiveNoFileComp))
 	c.Flags().StringVar(&req.Role, "role", "", "project role (viewer, member, owner) or cluster role (operator, admin) (default: none)")

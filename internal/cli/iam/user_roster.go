@@ -3,7 +3,6 @@ package iam
 import (
 	"cmp"
 	"context"
-	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
@@ -22,7 +21,7 @@ const maxRoster = 16 << 20
 
 // rosterFlags are the flags of `user create --file`.
 type rosterFlags struct {
-	file string
+	file, encoding string
 	// existing is existingRefuse or existingSkip.
 	existing string
 	// defaults applies to columns that a row omits.
@@ -54,7 +53,7 @@ func (a iamCommands) createAll(ctx context.Context, f rosterFlags) error {
 	if f.existing != existingRefuse && f.existing != existingSkip {
 		return &command.UsageError{Err: fmt.Errorf("--existing %q: must be %s or %s", f.existing, existingRefuse, existingSkip)}
 	}
-	people, err := a.readRoster(f.file)
+	people, err := a.readRoster(f.file, f.encoding)
 	if err != nil {
 		return &command.UsageError{Err: fmt.Errorf("%s: %w; no users were created", f.file, err)}
 	}
@@ -117,12 +116,14 @@ func (a iamCommands) applyRow(ctx context.Context, cn *clientconn.Conn, e *entry
 	return client.InvitedUser{}, err
 }
 
-func (a iamCommands) readRoster(file string) ([]roster.Person, error) {
+func (a iamCommands) readRoster(file, encoding string) ([]roster.Person, error) {
 	raw, err := a.ReadFile(file, maxRoster)
 	if err != nil {
 		return nil, err
 	}
-	return roster.Read(raw)
+	people, report, err := roster.Read(raw, encoding)
+	a.Notes(report.Notes...)
+	return people, err
 }
 
 // checkRoster finds existing users, and rejects rows that the server would reject, before any user is created.
@@ -181,11 +182,9 @@ func (a iamCommands) printRoster(created []invited) error {
 
 // rosterCSV writes the links as CSV, for a mail merge.
 func rosterCSV(to io.Writer, created []invited) error {
-	w := csv.NewWriter(to)
-	_ = w.Write([]string{"name", "mail", "link", "link_expires_at", "full_name"}) // Flush reports write errors
+	rows := [][]string{{"name", "mail", "link", "link_expires_at", "full_name"}}
 	for _, u := range created {
-		_ = w.Write([]string{command.EscapeCSVCell(u.Name), command.EscapeCSVCell(u.Mail), command.EscapeCSVCell(u.Link), u.LinkExpiresAt.UTC().Format(time.RFC3339), command.EscapeCSVCell(u.FullName)})
+		rows = append(rows, []string{u.Name, u.Mail, u.Link, u.LinkExpiresAt.UTC().Format(time.RFC3339), u.FullName})
 	}
-	w.Flush()
-	return w.Error()
+	return command.WriteCSV(to, rows)
 }

@@ -49,6 +49,9 @@ func (vc commands) credentialCreate() *cobra.Command {
 			return vc.Print(created, func(w io.Writer) {
 				command.Row(w, created.Secret)
 				_, _ = fmt.Fprintln(vc.Err, "Save the credential now: only its hash is stored. To connect with it:")
+				if created.Link != "" {
+					vc.Notes("  " + created.Link)
+				}
 				if host, port, err := net.SplitHostPort(created.SSHAddress); err == nil {
 					_, _ = fmt.Fprintf(vc.Err, "  ssh -p %s %s@%s\n", port, created.Secret, host)
 				}

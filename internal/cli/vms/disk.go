@@ -3,6 +3,7 @@ package vms
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -50,7 +51,7 @@ func (vc commands) resize() *cobra.Command {
 }
 
 func (vc commands) snapshot() *cobra.Command {
-	return vc.onSnapshot("snapshot", "Snapshot the disk of a stopped VM", func(ctx context.Context, cn *clientconn.Conn, vm, name string) (client.VM, error) {
+	return vc.onSnapshot("snapshot", "Snapshot the disk of a running or stopped VM", func(ctx context.Context, cn *clientconn.Conn, vm, name string) (client.VM, error) {
 		return cn.API.SnapshotVM(ctx, vm, name)
 	})
 }
@@ -62,7 +63,7 @@ func (vc commands) rollback() *cobra.Command {
 }
 
 func (vc commands) forget() *cobra.Command {
-	return vc.onSnapshot("forget", "Delete a snapshot of a stopped VM", func(ctx context.Context, cn *clientconn.Conn, vm, name string) (client.VM, error) {
+	return vc.onSnapshot("forget", "Delete a snapshot of a VM", func(ctx context.Context, cn *clientconn.Conn, vm, name string) (client.VM, error) {
 		return cn.API.DeleteVMSnapshot(ctx, vm, name)
 	})
 }
@@ -85,6 +86,49 @@ func (vc commands) onSnapshot(verb, short string, do func(ctx context.Context, c
 				return cn.Check(err)
 			}
 			return vc.Print(v, func(w io.Writer) { command.Row(w, args[1]) })
+		},
+	}
+}
+
+func (vc commands) export() *cobra.Command {
+	return &cobra.Command{
+		Use:               "export NAME FILE",
+		Short:             "Save the disk of a stopped VM as a qcow2 file",
+		Long:              "Save the disk of a stopped VM as a qcow2 file, without snapshots.\n\n`cloister image add` imports the file in any cluster.",
+		Example:           "  cloister vm export web web.qcow2",
+		Args:              command.Exactly(2, "a VM and a file; - is standard output"),
+		ValidArgsFunction: vc.Complete(1, vmNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			return vc.Download(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportVM(c.Context(), args[0]) })
+		},
+	}
+}
+
+func (vc commands) iso() *cobra.Command {
+	return &cobra.Command{
+		Use:               "iso NAME [IMAGE...]",
+		Short:             "Replace the ISO images of a stopped VM, or eject them",
+		Example:           "  cloister vm iso desktop drivers\n  cloister vm iso desktop",
+		Args:              command.OneOrMore("arguments: a VM, then up to two images"),
+		ValidArgsFunction: vc.Complete(1, vmNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			return vc.update(c.Context(), args[0], client.UpdateVMRequest{ISOs: new(args[1:])})
+		},
+	}
+}
+
+func (vc commands) protect() *cobra.Command {
+	return &cobra.Command{
+		Use:               "protect NAME on|off",
+		Short:             "Set whether a VM is protected from deletion and rollback",
+		Example:           "  cloister vm protect web on",
+		Args:              command.Exactly(2, "a VM, and on or off"),
+		ValidArgsFunction: vc.Complete(1, vmNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			if args[1] != "on" && args[1] != "off" {
+				return &command.UsageError{Err: fmt.Errorf("protect %q: must be on or off", args[1])}
+			}
+			return vc.update(c.Context(), args[0], client.UpdateVMRequest{Protected: new(args[1] == "on")})
 		},
 	}
 }

@@ -1,15 +1,12 @@
 package vms
 
 import (
-	"bytes"
-	"compress/gzip"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
-	"unicode/utf8"
 
 	"golang.org/x/crypto/ssh"
 
@@ -31,16 +28,8 @@ func (f *firstBoot) read(warnings io.Writer) (keys []string, userData string, er
 		}
 		keys = append(keys, more...)
 	}
-	if f.userData == "" {
-		return keys, "", nil
-	}
-	if userData, err = readUserData(f.userData); err != nil {
-		return nil, "", &command.UsageError{Err: fmt.Errorf("--user-data %s: %w", f.userData, err)}
-	}
-	if !strings.HasPrefix(strings.TrimSpace(userData), "#") && !strings.Contains(strings.ToLower(userData), "mime-version:") {
-		_, _ = fmt.Fprintf(warnings, "warning: cloud-init will ignore %s: it needs a first line such as #cloud-config or #!/bin/sh\n", f.userData)
-	}
-	return keys, userData, nil
+	userData, err = command.ReadUserData(f.userData, warnings)
+	return keys, userData, err
 }
 
 // readKeys returns the public keys in a file, as lines of authorized_keys.
@@ -90,22 +79,4 @@ func fromSSH2(text string) (string, error) {
 		return "", err
 	}
 	return string(ssh.MarshalAuthorizedKey(key)), nil
-}
-
-// maxUserData limits decompressed user data, in bytes. It is far above the server's limit.
-const maxUserData = 16 << 20
-
-// readUserData returns the user data as UTF-8 text, which the API requires. It decompresses gzip, as cloud-init would.
-func readUserData(path string) (string, error) {
-	raw, err := os.ReadFile(path) //nolint:gosec // the path comes from the user
-	if packed, notPacked := gzip.NewReader(bytes.NewReader(raw)); notPacked == nil {
-		raw, err = io.ReadAll(io.LimitReader(packed, maxUserData))
-	}
-	if err == nil {
-		raw, err = textfile.Decode(raw)
-	}
-	if err == nil && !utf8.Valid(raw) {
-		err = errors.New("must be UTF-8 text")
-	}
-	return string(raw), err
 }

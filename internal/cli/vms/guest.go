@@ -6,12 +6,15 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/cli/guestcmd"
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -68,4 +71,44 @@ func (vc commands) agent() *cobra.Command {
 			return err
 		},
 	}
+}
+
+func (vc commands) password() *cobra.Command {
+	file := ""
+	c := &cobra.Command{
+		Use:               "password NAME",
+		Short:             "Reset the password of a VM's user",
+		Long:              "Set a new password for the user that was created at first boot. The guest agent must be running.\n\nA generated password is printed.",
+		Example:           "  cloister vm password web\n  cloister vm password web --from-file secret.txt",
+		Args:              command.Exactly(1, "one VM"),
+		ValidArgsFunction: vc.Complete(1, vmNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			var req client.SetVMPasswordRequest
+			if file != "" {
+				raw, err := vc.ReadFile(file, 1<<10)
+				if err == nil {
+					raw, err = textfile.Decode(raw)
+				}
+				if err != nil {
+					return &command.UsageError{Err: fmt.Errorf("%s: %w", file, err)}
+				}
+				req.Password = strings.TrimRight(string(raw), "\n")
+			}
+			cn, err := vc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			login, err := cn.API.SetVMPassword(c.Context(), args[0], req)
+			if err != nil {
+				return cn.Check(err)
+			}
+			return vc.Print(login, func(w io.Writer) {
+				if command.Row(w, "user", login.User); req.Password == "" {
+					command.Row(w, "password", login.Password)
+				}
+			})
+		},
+	}
+	c.Flags().StringVar(&file, "from-file", "", "`file` with the new password, or - for standard input (default: generate one)")
+	return c
 }

@@ -1,6 +1,7 @@
 package vms
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -25,7 +26,7 @@ func (vc commands) image() *cobra.Command {
 		Example: "  cloister image build debian\n" +
 			"  cloister image add debian-12 debian-12-genericcloud-amd64.qcow2\n" +
 			"  cloister image add debian-12 https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-amd64.qcow2",
-	}, vc.imageAdd(), vc.imageBuild(), vc.imageList(), vc.imageRemove())
+	}, vc.imageAdd(), vc.imageBuild(), vc.imageCatalog(), vc.imageList(), vc.imageExport(), vc.imageRemove())
 }
 
 // familyVars adds the --family and --version flags.
@@ -37,15 +38,21 @@ func familyVars(f *pflag.FlagSet, req *client.CreateDiskImageRequest) {
 func (vc commands) imageAdd() *cobra.Command {
 	req := client.CreateDiskImageRequest{}
 	c := &cobra.Command{
-		Use:   "add NAME FILE|URL",
-		Short: "Import a disk image from a file or URL",
-		Long: "Import a disk image and print its name.\n\n" +
+		Use:   "add NAME [FILE|URL]",
+		Short: "Import an image from the catalog, a file, a URL or a VM",
+		Long: "Import a disk image or an ISO image, and print its name.\n\n" +
+			"Without a source, NAME selects an image from `cloister image catalog`.\n\n" +
 			"The formats are qcow2, raw, vmdk, vdi, vhd and vhdx. They can be packed with gzip, xz, bzip2, zstd,\n" +
 			"zip or tar, as in an OVA.\n\n" +
 			"An interrupted upload resumes where it stopped. The server downloads a URL itself, and continues if\n" +
 			"you interrupt this command.",
-		Example: "  cloister image add debian-12 debian-12-genericcloud-amd64.qcow2",
-		Args:    command.Exactly(2, "a name such as debian-12, and a file or a URL"),
+		Example: "  cloister image add ubuntu-24.04\n  cloister image add debian-12 debian-12-genericcloud-amd64.qcow2\n  cloister image add course --from-vm gold",
+		Args: func(c *cobra.Command, args []string) error {
+			if req.VM != "" || len(args) == 1 {
+				return command.Exactly(1, "a name such as debian-12")(c, args)
+			}
+			return command.Exactly(2, "a name such as debian-12, and a file or a URL")(c, args)
+		},
 		ValidArgsFunction: func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 1 {
 				return nil, cobra.ShellCompDirectiveDefault
@@ -60,16 +67,25 @@ func (vc commands) imageAdd() *cobra.Command {
 			if err := checkNameFree(c.Context(), cn, args[0]); err != nil {
 				return cn.Check(err)
 			}
-			req.Name = args[0]
-			if strings.HasPrefix(args[1], "https://") || strings.HasPrefix(args[1], "http://") {
+			switch req.Name = args[0]; {
+			case req.VM != "":
+				return vc.createImage(c.Context(), cn, req, "copy")
+			case len(args) == 1:
+				req.Catalog = req.Name
+			case strings.HasPrefix(args[1], "https://") || strings.HasPrefix(args[1], "http://"):
 				req.URL = args[1]
-			} else if req.File, err = vc.upload(c.Context(), cn, args[1]); err != nil {
+			default:
+				req.File, err = vc.upload(c.Context(), cn, args[1])
+			}
+			if err != nil {
 				return err
 			}
 			return vc.createImage(c.Context(), cn, req, "fetch")
 		},
 	}
 	familyVars(c.Flags(), &req)
+	c.Flags().StringVar(&req.VM, "from-vm", "", "copy the disk of this stopped `VM`")
+	c.Flags().StringVar(&req.Checksums, "checksums", "", "`URL` of a list such as SHA256SUMS, against which the download is verified")
 	return c
 }
 
@@ -123,6 +139,11 @@ func (vc commands) createImage(ctx context.Context, cn *clientconn.Conn, req cli
 	}
 	if err != nil {
 		return cn.Check(err)
+	}
+	if im.Kind != "" {
+		vc.Notes("This is an ISO image. Install from it with `cloister vm create NAME --iso " + im.Name + "`.")
+	} else if im.Firmware == "uefi" {
+		vc.Notes("This disk needs UEFI, which its VMs get by default.")
 	}
 	return vc.Print(im, func(w io.Writer) { command.Row(w, im.Name) })
 }
@@ -206,9 +227,47 @@ func (vc commands) imageList() *cobra.Command {
 			}
 			return vc.Print(all, func(w io.Writer) {
 				command.ProjectRows(w, []string{"NAME", "STATE", "FORMAT", "FILE", "DISK", "CREATED", "FAMILY", "VERSION", "REASON"}, all, func(im client.DiskImage) string { return im.Project }, func(im client.DiskImage) []string {
-					return []string{im.Name, im.State, command.OrDash(im.Format), command.SizeOrDash(im.Bytes), command.SizeOrDash(im.DiskBytes), command.Ago(im.CreatedAt), command.OrDash(im.Family), command.OrDash(clientconn.Printable(im.Version)), command.OrDash(clientconn.Printable(im.Reason))}
+					return []string{im.Name, im.State, cmp.Or(im.Kind, im.Format, "-"), command.SizeOrDash(im.Bytes), command.SizeOrDash(im.DiskBytes), command.Ago(im.CreatedAt), command.OrDash(im.Family), command.OrDash(clientconn.Printable(im.Version)), command.OrDash(clientconn.Printable(im.Reason))}
 				})
 			})
+		},
+	}
+}
+
+func (vc commands) imageCatalog() *cobra.Command {
+	return &cobra.Command{
+		Use:     "catalog",
+		Short:   "List the cloud images that can be imported by name",
+		Example: "  cloister image catalog",
+		Args:    command.Exactly(0, "no arguments"),
+		RunE: func(c *cobra.Command, _ []string) error {
+			cn, err := vc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			all, err := cn.API.ListCatalogImages(c.Context())
+			if err != nil {
+				return cn.Check(err)
+			}
+			return vc.Print(all, func(w io.Writer) {
+				command.Row(w, "NAME", "TITLE", "URL")
+				for _, im := range all {
+					command.Row(w, im.Name, im.Title, im.URL)
+				}
+			})
+		},
+	}
+}
+
+func (vc commands) imageExport() *cobra.Command {
+	return &cobra.Command{
+		Use:               "export NAME FILE",
+		Short:             "Save an image as a qcow2 file, or an ISO image unchanged",
+		Example:           "  cloister image export course course.qcow2",
+		Args:              command.Exactly(2, "an image and a file; - is standard output"),
+		ValidArgsFunction: vc.Complete(1, imageNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			return vc.Download(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportDiskImage(c.Context(), args[0]) })
 		},
 	}
 }

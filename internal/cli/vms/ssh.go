@@ -12,7 +12,9 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
@@ -76,6 +78,7 @@ func (vc commands) ssh() *cobra.Command {
 			if err != nil {
 				return cn.Check(err)
 			}
+			vc.noteBooting(&v)
 			self, err := os.Executable()
 			if err != nil {
 				return err
@@ -106,4 +109,11 @@ func (vc commands) ssh() *cobra.Command {
 	c.Flags().StringArrayVar(&options, "ssh-option", nil, "ssh `option`, such as ForwardAgent=yes (repeatable)")
 	c.Flags().SetInterspersed(false)
 	return c
+}
+
+// noteBooting explains on a terminal why the connection may take long.
+func (vc commands) noteBooting(v *client.VM) {
+	if f, ok := vc.Err.(*os.File); ok && term.IsTerminal(int(f.Fd())) && v.Readiness == "booting" {
+		vc.Notes("VM " + v.Name + " is still booting; waiting for its SSH server")
+	}
 }

@@ -1,7 +1,9 @@
 package vms
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -18,11 +20,12 @@ import (
 func (vc commands) create() *cobra.Command {
 	req, memory, disk, network, metadata, first := client.CreateVMRequest{}, "", "", "", []string{}, firstBoot{}
 	c := &cobra.Command{
-		Use:   "create NAME --image IMAGE",
+		Use:   "create NAME --image IMAGE | --iso IMAGE",
 		Short: "Create and start a VM",
 		Example: "  cloister vm create web --image debian\n" +
-			"  cloister vm create web --image debian --memory 4GiB --ssh-key ~/.ssh/id_ed25519.pub",
-		Args: command.Exactly(1, "a name such as web"),
+			"  cloister vm create web --image debian --memory 4GiB --ssh-key ~/.ssh/id_ed25519.pub --wait\n" +
+			"  cloister vm create desktop --iso installer --disk 64GiB --firmware uefi --tpm",
+		Args: cobra.MatchAll(command.Exactly(1, "a name such as web"), requireSource),
 		RunE: func(c *cobra.Command, args []string) error {
 			cn, err := vc.Target.Connect()
 			if err != nil {
@@ -55,10 +58,7 @@ func (vc commands) create() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&req.Image, "image", "", "`image` to create the disk from; see `cloister image ls`")
-	_ = c.MarkFlagRequired("image")                                       // the flag is defined above
-	_ = c.RegisterFlagCompletionFunc("image", vc.Complete(0, imageNames)) // the flag is defined above
-	f.IntVar(&req.CPUs, "cpus", 0, "`number` of vCPUs (default 2)")
+	vc.hardwareVars(c, &req)
 	f.StringVar(&memory, "memory", "", "memory `size`, such as 4GiB (default 2GiB)")
 	f.StringVar(&disk, "disk", "", "disk `size`, such as 40GiB (default: 10GiB, or the image's size if larger)")
 	f.StringVar(&req.Node, "node", "", "`node` to create the VM on, by name or ID (default: chosen by the scheduler)")
@@ -73,6 +73,26 @@ func (vc commands) create() *cobra.Command {
 	f.StringVar(&first.userData, "user-data", "", "cloud-init user data `file`; takes precedence over the other flags")
 	f.StringArrayVar(&metadata, "metadata", nil, "placement metadata, as `KEY=VALUE`, as for sandboxes (repeatable)")
 	return command.WithEgress(c, &req.Egress)
+}
+
+func requireSource(c *cobra.Command, _ []string) error {
+	if !c.Flags().Changed("image") && !c.Flags().Changed("iso") {
+		return &command.UsageError{Err: errors.New("missing required flag --image or --iso")}
+	}
+	return nil
+}
+
+func (vc commands) hardwareVars(c *cobra.Command, req *client.CreateVMRequest) {
+	f := c.Flags()
+	f.StringVar(&req.Image, "image", "", "`image` to create the disk from; see `cloister image ls`")
+	f.StringArrayVar(&req.ISOs, "iso", nil, "ISO `image` for a CD drive, up to twice; without --image, the disk is blank")
+	for _, name := range []string{"image", "iso"} {
+		_ = c.RegisterFlagCompletionFunc(name, vc.Complete(0, imageNames)) // the flags are defined above
+	}
+	f.IntVar(&req.CPUs, "cpus", 0, "`number` of vCPUs (default 2)")
+	f.StringVar(&req.Firmware, "firmware", "", "firmware `type`: bios, uefi, or uefi-secure for Secure Boot (default: the image's, or bios)")
+	f.StringVar(&req.Devices, "devices", "", "device `profile`: virtio, or compatible for systems without virtio drivers, such as Windows\n(default: the image's, or virtio)")
+	f.BoolVar(&req.TPM, "tpm", false, "add a TPM 2.0")
 }
 
 func (vc commands) list() *cobra.Command {
@@ -100,7 +120,7 @@ func (vc commands) rows(ctx context.Context, cn *clientconn.Conn, w io.Writer, a
 	nodes := command.NodesOf(ctx, cn)
 	command.ProjectRows(w, []string{"NAME", "STATE", "IMAGE", "CPUS", "MEMORY", "DISK", "NODE", "CREATED", "REASON"}, all, func(v client.VM) string { return v.Project }, func(v client.VM) []string {
 		return []string{
-			v.Name, v.State, command.OrDash(v.Image), strconv.Itoa(v.CPUs), command.Size(v.MemoryBytes), command.Size(v.DiskBytes), nodes.Of(v.NodeID), command.Ago(v.CreatedAt), command.OrDash(clientconn.Printable(v.Reason)),
+			v.Name, v.State, command.OrDash(v.Image), strconv.Itoa(v.CPUs), command.Size(v.MemoryBytes), command.Size(v.DiskBytes), nodes.Of(v.NodeID), command.Ago(v.CreatedAt), reasonOf(&v),
 		}
 	})
 }
@@ -126,6 +146,7 @@ func (vc commands) show() *cobra.Command {
 				command.Row(w, "id", v.ID)
 				command.Row(w, "state", v.State)
 				command.Row(w, "reason", command.OrDash(clientconn.Printable(v.Reason)))
+				command.Row(w, "readiness", command.OrDash(v.Readiness))
 				if v.Since != nil {
 					command.Row(w, "since", v.Since.Local().Format(time.DateTime)+" ("+command.Ago(*v.Since)+")")
 				}
@@ -134,6 +155,9 @@ func (vc commands) show() *cobra.Command {
 				command.Row(w, "cpus", strconv.Itoa(v.CPUs)+map[string]string{"tcg": " (emulated and slow: the node has no KVM)"}[v.Accel])
 				command.Row(w, "memory", command.Size(v.MemoryBytes))
 				command.Row(w, "disk", command.Size(v.DiskBytes))
+				command.Row(w, "hardware", cmp.Or(v.Firmware, "bios")+", "+cmp.Or(v.Devices, "virtio")+map[bool]string{true: ", tpm"}[v.TPM])
+				command.Row(w, "iso", command.OrDash(strings.Join(v.ISOs, ", ")))
+				command.Row(w, "protected", strconv.FormatBool(v.Protected))
 				command.Row(w, "node", command.NodesOf(c.Context(), cn).WithID(v.NodeID))
 				command.Row(w, "addresses", command.OrDash(clientconn.Printable(strings.Join(v.Addresses, ", "))))
 				command.Row(w, "autostart", strconv.FormatBool(v.AutoStart))

@@ -27,7 +27,7 @@ func Commands(a *command.App) []*cobra.Command {
 		Example: "  cloister workshop create python --seats 30 --until 17:00\n" +
 			"  cloister workshop create python --roster class.csv --until 17:00 --instructions task.md\n" +
 			"  cloister workshop show python",
-	}, c.create(), c.list(), c.show(), c.look(), c.invite(), c.link(), c.change(), c.extend(), c.reset(), c.remove(), c.end())}
+	}, c.create(), c.list(), c.show(), c.look(), c.handOut(), c.collect(), c.invite(), c.link(), c.change(), c.extend(), c.reset(), c.remove(), c.end())}
 }
 
 func (wc commands) list() *cobra.Command {
@@ -86,6 +86,7 @@ func (wc commands) show() *cobra.Command {
 
 func detail(w io.Writer, s *client.Workshop) {
 	command.Row(w, "name", s.Name)
+	command.Row(w, "title", command.OrDash(s.Title))
 	command.Row(w, "id", s.ID)
 	command.Row(w, "source", source(s))
 	command.Row(w, "seats", fmt.Sprintf("%d of %d taken", s.Taken, s.Places))

@@ -1,6 +1,9 @@
 package workshops
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -15,7 +18,7 @@ import (
 )
 
 // createFlags holds the flags of `workshop create` that name files or need parsing.
-type createFlags struct{ roster, instructions, until, grace, memory, disk string }
+type createFlags struct{ roster, encoding, instructions, userData, until, grace, memory, disk string }
 
 // File size limits, in bytes.
 const (
@@ -24,7 +27,7 @@ const (
 )
 
 func (wc commands) create() *cobra.Command {
-	req, from := client.CreateWorkshopRequest{}, createFlags{}
+	req, from, dryRun := client.CreateWorkshopRequest{}, createFlags{}, false
 	c := &cobra.Command{
 		Use:   "create NAME --until WHEN",
 		Short: "Create a workshop and print its invitation links",
@@ -43,6 +46,9 @@ func (wc commands) create() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := wc.checkCapacity(c.Context(), cn, &req, dryRun); dryRun {
+				return err
+			}
 			created, err := cn.API.CreateWorkshop(c.Context(), req)
 			if err != nil {
 				return cn.Check(err)
@@ -52,6 +58,10 @@ func (wc commands) create() *cobra.Command {
 	}
 	command.WithCSV(c)
 	f := c.Flags()
+	f.StringVar(&req.Title, "title", "", "`text` that participants see instead of the name, such as 'Python 101'")
+	f.BoolVar(&dryRun, "dry-run", false, "create nothing; read the roster and report how many seats fit on the nodes")
+	f.StringVar(&from.userData, "user-data", "", "cloud-init user data `file` for each VM")
+	command.EncodingVar(c, &from.encoding)
 	f.StringVar(&req.Template, "template", "", "`template` for the participants' sandboxes (default \"base\")")
 	f.StringVar(&req.Image, "image", "", "give each participant a VM from this `image` instead of a sandbox")
 	f.IntVar(&req.CPUs, "cpus", 0, "`number` of vCPUs per VM (default 2)")
@@ -61,9 +71,31 @@ func (wc commands) create() *cobra.Command {
 	f.StringVar(&from.until, "until", "", "`deadline`, such as 17:00, 2h or '2025-01-31 17:00'")
 	_ = c.MarkFlagRequired("until") // the flag is defined above
 	f.StringVar(&from.grace, "grace", "", "time between the deadline and deletion, such as 2h or 7d (default 1d)")
-	f.StringVar(&from.roster, "roster", "", "CSV `file` with the columns name and mail, or - for standard input; each participant gets a personal link")
+	f.StringVar(&from.roster, "roster", "", "CSV or .xlsx `file` with names and email addresses, or - for standard input; each participant gets a personal link")
 	f.StringVar(&from.instructions, "instructions", "", "Markdown `file` to show to participants")
 	return command.WithEgress(c, &req.Egress)
+}
+
+// checkCapacity warns if the seats do not all fit. A dry run prints the result, and fails in that case. Other callers ignore the error,
+// because older servers lack the check.
+func (wc commands) checkCapacity(ctx context.Context, cn *clientconn.Conn, req *client.CreateWorkshopRequest, dryRun bool) error {
+	found, err := cn.API.CheckWorkshopCapacity(ctx, client.WorkshopCapacityRequest{
+		Template: req.Template, Image: req.Image, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes, DiskBytes: req.DiskBytes, Places: cmp.Or(req.Places, len(req.People)),
+	})
+	if err != nil {
+		return cn.Check(err)
+	}
+	text := fmt.Sprintf("the nodes have capacity for %d of %d seats, each with %s CPUs and %s of memory",
+		found.Fits, found.Places, command.CPUs(found.Resources.MilliCPU), command.Size(found.Resources.MemoryBytes))
+	switch short := found.Fits < found.Places; {
+	case dryRun && short:
+		return &command.StateError{Err: errors.New(text)}
+	case dryRun:
+		return wc.Print(found, func(w io.Writer) { command.Row(w, text) })
+	case short:
+		wc.Notes("warning: " + text)
+	}
+	return nil
 }
 
 // read parses the flags and reads their files into the request.
@@ -92,19 +124,23 @@ func (wc commands) read(from *createFlags, req *client.CreateWorkshopRequest) (e
 		}
 		req.Instructions = string(text)
 	}
+	if req.UserData, err = command.ReadUserData(from.userData, wc.Err); err != nil {
+		return err
+	}
 	if from.roster == "" {
 		return nil
 	}
-	req.People, err = wc.readRoster(from.roster)
+	req.People, err = wc.readRoster(from.roster, from.encoding)
 	return err
 }
 
-func (wc commands) readRoster(file string) ([]client.RosterEntry, error) {
+func (wc commands) readRoster(file, encoding string) ([]client.RosterEntry, error) {
 	raw, err := wc.ReadFile(file, maxRoster)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	people, err := roster.Participants(raw)
+	people, report, err := roster.Participants(raw, encoding)
+	wc.Notes(report.Notes...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}

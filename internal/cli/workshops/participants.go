@@ -14,7 +14,7 @@ import (
 )
 
 func (wc commands) invite() *cobra.Command {
-	file := ""
+	file, encoding := "", ""
 	c := &cobra.Command{
 		Use:   "invite NAME [WHO...]",
 		Short: "Add participants and print their links",
@@ -30,7 +30,7 @@ func (wc commands) invite() *cobra.Command {
 				people = append(people, client.RosterEntry{Name: name})
 			}
 			if file != "" {
-				listed, err := wc.readRoster(file)
+				listed, err := wc.readRoster(file, encoding)
 				if err != nil {
 					return &command.UsageError{Err: err}
 				}
@@ -54,7 +54,8 @@ func (wc commands) invite() *cobra.Command {
 		},
 	}
 	command.WithCSV(c)
-	c.Flags().StringVar(&file, "roster", "", "CSV `file` of participants, as for `workshop create`")
+	c.Flags().StringVar(&file, "roster", "", "CSV or .xlsx `file` of participants, as for `workshop create`")
+	command.EncodingVar(c, &encoding)
 	return c
 }
 
@@ -147,10 +148,10 @@ func (wc commands) look() *cobra.Command {
 }
 
 func (wc commands) change() *cobra.Command {
-	req, instructions := client.UpdateWorkshopRequest{}, ""
+	req, instructions, title := client.UpdateWorkshopRequest{}, "", ""
 	c := &cobra.Command{
 		Use:               "change NAME",
-		Short:             "Change a workshop's number of seats or instructions",
+		Short:             "Change a workshop's title, number of seats or instructions",
 		Example:           "  cloister workshop change python --seats 40",
 		Args:              command.Exactly(1, "one workshop"),
 		ValidArgsFunction: wc.Complete(1, names),
@@ -163,8 +164,11 @@ func (wc commands) change() *cobra.Command {
 				said := string(text)
 				req.Instructions = &said
 			}
+			if c.Flags().Changed("title") {
+				req.Title = &title
+			}
 			if req == (client.UpdateWorkshopRequest{}) {
-				return &command.UsageError{Err: fmt.Errorf("workshop change %s: --seats or --instructions is required", args[0])}
+				return &command.UsageError{Err: fmt.Errorf("workshop change %s: --title, --seats or --instructions is required", args[0])}
 			}
 			cn, err := wc.Target.Connect()
 			if err != nil {
@@ -180,6 +184,7 @@ func (wc commands) change() *cobra.Command {
 		},
 	}
 	f := c.Flags()
+	f.StringVar(&title, "title", "", "`text` that participants see instead of the name")
 	f.IntVar(&req.Places, "seats", 0, "maximum `number` of participants; alias: --places")
 	f.StringVar(&instructions, "instructions", "", "new Markdown `file` to show to participants")
 	return c

@@ -54,6 +54,12 @@ type VM struct {
 	CreatedBy string `json:"created_by,omitempty"`
 	// Owner is the user whose quota it uses; empty for none, and in records of version 0.2.
 	Owner string `json:"owner,omitempty"`
+	// Hardware is fixed at creation, except for the discs.
+	Hardware VMHardware `json:"hardware,omitzero"`
+	// Protected blocks deletion and rollback.
+	Protected bool `json:"protected,omitempty"`
+	// Keyboard is the keyboard layout of its image, if known.
+	Keyboard string `json:"keyboard,omitempty"`
 	// Removing means that its disk is being deleted or has been deleted.
 	Removing bool `json:"removing,omitempty"`
 }
@@ -179,6 +185,11 @@ type DiskImage struct {
 	// Digest is "sha256:" followed by the 64 hex digits of the file's hash.
 	Digest string     `json:"digest"`
 	Format DiskFormat `json:"format"`
+	Kind   ImageKind  `json:"kind,omitempty"`
+	// Hardware has the defaults for VMs that are created from the image. It has no discs.
+	Hardware VMHardware `json:"hardware,omitzero"`
+	// Keyboard is the guest's keyboard layout, if known.
+	Keyboard string `json:"keyboard,omitempty"`
 	// Bytes is the file size. DiskBytes is the virtual size, which is the minimum for a VM's disk.
 	Bytes     int64     `json:"bytes"`
 	DiskBytes int64     `json:"disk_bytes"`

@@ -20,12 +20,13 @@ type VMCredential struct {
 	IssuedBy *Issuer `json:"issued_by,omitempty"`
 }
 
-const vmCredentialForm pattern = `^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$` //nolint:gosec // a name pattern, not a secret
+// vmCredentialForm has no slash and no leading dot, because the name is a segment of a URL path.
+const vmCredentialForm pattern = `^[\pL\pN][^/\p{Cc}\x{FFFD}]{0,62}$` //nolint:gosec // a name pattern, not a secret
 
 // CheckVMCredentialName validates the name of a credential. Errors: ErrInvalid.
 func CheckVMCredentialName(name string) error {
 	if !vmCredentialForm.MatchString(name) {
-		return errdefs.Invalidf("name %.80q: expected 1 to 63 letters, digits, '.', '_', '@' and '-', the first a letter or a digit, as in ada", name)
+		return errdefs.Invalidf("name %.80q: expected 1 to 63 characters without a slash, the first a letter or a digit, such as Ada King", name)
 	}
 	return nil
 }

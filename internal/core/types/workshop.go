@@ -19,6 +19,10 @@ type Workshop struct {
 	// Name is unique within the project.
 	Name    string  `json:"name"`
 	Project Project `json:"project"`
+	// Title is free text that participants see instead of the name.
+	Title string `json:"title,omitempty"`
+	// UserData is the cloud-init user data of each VM.
+	UserData string `json:"user_data,omitempty"`
 	// Participants get a sandbox from Template or a VM from Image.
 	Template string `json:"template,omitempty"`
 	Image    string `json:"image,omitempty"`

@@ -100,9 +100,10 @@ type Config struct {
 
 	AllowInsecureSandboxes bool `name:"allow-insecure-sandboxes" help:"for old clients that send no access token: POST /sandboxes without secure: true creates a sandbox in which anyone who knows its ID can run commands, as in version 0.1 (roles with a server only)"`
 
-	OvercommitCPU    float64 `name:"overcommit-cpu" help:"CPU overcommit ratio: sandbox CPUs admitted per host CPU; idle sandboxes use no CPU time"`
-	OvercommitMemory float64 `name:"overcommit-memory" help:"memory overcommit ratio, relative to host memory minus reserved-memory; 1 disables overcommit"`
-	OvercommitDisk   float64 `name:"overcommit-disk" help:"disk overcommit ratio, relative to free disk space minus reserved-disk; 1 disables overcommit"`
+	OvercommitCPU      float64 `name:"overcommit-cpu" help:"CPU overcommit ratio: sandbox CPUs admitted per host CPU; idle sandboxes use no CPU time"`
+	OvercommitMemory   float64 `name:"overcommit-memory" help:"memory overcommit ratio, relative to host memory minus reserved-memory; 1 disables overcommit"`
+	OvercommitDisk     float64 `name:"overcommit-disk" help:"disk overcommit ratio, relative to free disk space minus reserved-disk; 1 disables overcommit"`
+	OvercommitVMMemory float64 `name:"overcommit-vm-memory" help:"memory overcommit ratio for running VMs, within overcommit-memory; 0 means 1, or no separate limit on a node that was upgraded from version 0.2"`
 
 	SchedulerStrategy        string        `name:"scheduler-strategy" group:"Scheduling" help:"placement strategy: spread (least loaded node), binpack (fullest node that fits), round_robin, or sticky (the node last used for the sandbox's sticky key); SIGHUP reloads the scheduler settings"`
 	SchedulerSample          int           `name:"scheduler-sample" help:"number of eligible nodes that the scheduler scores for each sandbox"`

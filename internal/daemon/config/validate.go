@@ -103,6 +103,7 @@ func (c *Config) validateSizes() error {
 	least(c.OvercommitCPU >= 1 && c.OvercommitCPU <= 10_000, "overcommit-cpu", c.OvercommitCPU, "1 to 10000")
 	least(c.OvercommitMemory >= 1 && c.OvercommitMemory <= 10_000, "overcommit-memory", c.OvercommitMemory, "1 to 10000")
 	least(c.OvercommitDisk >= 1 && c.OvercommitDisk <= 10_000, "overcommit-disk", c.OvercommitDisk, "1 to 10000")
+	least(c.OvercommitVMMemory == 0 || c.OvercommitVMMemory >= 1 && c.OvercommitVMMemory <= 10_000, "overcommit-vm-memory", c.OvercommitVMMemory, "0, or 1 to 10000")
 	least(c.IdleCPU >= 0 && c.IdleCPU <= 25_600, "idle-cpu", c.IdleCPU, "0 to 25600")
 	least(c.LifecyclePauseGrace >= time.Millisecond && c.LifecyclePauseGrace <= 10*time.Second, "lifecycle-pause-grace", c.LifecyclePauseGrace, "1ms to 10s")
 	least(c.LifecycleRecheck >= 10*time.Millisecond && c.LifecycleRecheck <= time.Minute, "lifecycle-recheck", c.LifecycleRecheck, "10ms to 1m")

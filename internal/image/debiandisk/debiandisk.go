@@ -37,7 +37,7 @@ func packages() []string {
 	return []string{
 		"systemd", "systemd-sysv", "systemd-resolved", "libnss-resolve", "systemd-timesyncd", "dbus", "udev", "linux-image-cloud-amd64", "initramfs-tools",
 		"grub-pc-bin", "grub2-common", "cloud-init", "python3-cffi-backend", "cloud-guest-utils", "fdisk", "openssh-server", "sudo", "ca-certificates",
-		"curl", "iproute2", "iputils-ping", "less", "nano", "procps", "bash-completion", "apparmor",
+		"curl", "iproute2", "iputils-ping", "less", "nano", "vim-tiny", "man-db", "procps", "bash-completion", "apparmor",
 	}
 }
 

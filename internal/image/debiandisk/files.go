@@ -31,6 +31,8 @@ func files(suite string) map[string]string {
 		"etc/default/locale":                    "LANG=C.UTF-8\n",
 		"etc/apt/sources.list.d/debian.sources": debootstrap.Sources(suite),
 		"etc/cloud/cloud.cfg.d/90_cloister.cfg": "datasource_list: [NoCloud, None]\napt: {preserve_sources_list: true}\nlocale: C.UTF-8\n",
+		// On a busy emulated node, udev needs longer than systemd's default timeout, which would cancel the serial login prompt.
+		"etc/systemd/system/dev-ttyS0.device.d/timeout.conf": "[Unit]\nJobRunningTimeoutSec=infinity\n",
 		// update-grub regenerates grub.cfg from this file when a kernel is installed.
 		"etc/default/grub":   "GRUB_DEFAULT=0\nGRUB_TIMEOUT=0\nGRUB_DISTRIBUTOR=Debian\nGRUB_CMDLINE_LINUX_DEFAULT=\"\"\nGRUB_CMDLINE_LINUX=\"" + consoles + "\"\n",
 		"boot/grub/grub.cfg": "linux /vmlinuz root=LABEL=" + label + " ro " + consoles + "\ninitrd /initrd.img\nboot\n",

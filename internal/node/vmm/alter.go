@@ -60,6 +60,9 @@ func (m *instance) applyDefinition(ctx context.Context, vm *types.VM) error {
 			return err
 		}
 	}
+	if err := m.changeDiscs(vm); err != nil {
+		return err
+	}
 	if err := m.applyNetwork(ctx, vm); err != nil {
 		return err
 	}
@@ -95,9 +98,9 @@ func (m *instance) grow(ctx context.Context, rec *record, size int64) error {
 	return m.onDisk(ctx, rec, "resize", "-q", "-f", "qcow2", m.diskInJail(), strconv.FormatInt(size, 10))
 }
 
-// Snapshot saves the disk of a stopped VM under a name. Errors: ErrNotFound, ErrConflict, ErrExhausted.
+// Snapshot saves the disk of a VM under a name. Errors: ErrNotFound, ErrConflict, ErrExhausted.
 func (ms *Manager) Snapshot(ctx context.Context, id types.VMID, name string) (Info, error) {
-	return ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
+	return ms.withDisk(ctx, id, func(m *instance, rec *record) error {
 		if slices.ContainsFunc(rec.Snapshots, named(name)) {
 			return errdefs.Conflictf("VM %s already has a snapshot %s", rec.Name, name)
 		}
@@ -108,7 +111,7 @@ func (ms *Manager) Snapshot(ctx context.Context, id types.VMID, name string) (In
 		if err := m.cfg.Capacity.Claim(ctx, "a snapshot of VM "+rec.Name, held); err != nil {
 			return err
 		}
-		if err := m.onDisk(ctx, rec, "snapshot", "-q", "-c", name, m.diskInJail()); err != nil {
+		if err := m.createSnapshot(ctx, name); err != nil {
 			return errors.Join(err, m.cfg.Capacity.Adjust(ctx, types.Resources{}.Sub(held)))
 		}
 		return m.update(func(r *record) {
@@ -132,11 +135,11 @@ func (ms *Manager) Rollback(ctx context.Context, id types.VMID, name string) (In
 
 // DeleteSnapshot deletes a snapshot. Errors: ErrNotFound, ErrConflict.
 func (ms *Manager) DeleteSnapshot(ctx context.Context, id types.VMID, name string) (Info, error) {
-	return ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
+	return ms.withDisk(ctx, id, func(m *instance, rec *record) error {
 		if !slices.ContainsFunc(rec.Snapshots, named(name)) {
 			return noSnapshot(rec, name)
 		}
-		if err := m.onDisk(ctx, rec, "snapshot", "-q", "-d", name, m.diskInJail()); err != nil {
+		if err := m.deleteSnapshot(ctx, name); err != nil {
 			return err
 		}
 		err := m.update(func(r *record) { r.Snapshots = slices.DeleteFunc(slices.Clone(r.Snapshots), named(name)) })
@@ -154,6 +157,17 @@ func noSnapshot(rec *record, name string) error {
 
 // withIdleDisk runs an operation on the disk of a stopped VM.
 func (ms *Manager) withIdleDisk(ctx context.Context, id types.VMID, do func(*instance, *record) error) (Info, error) {
+	return ms.withDisk(ctx, id, func(m *instance, _ *record) error {
+		rec, err := m.requireIdleDisk()
+		if err != nil {
+			return err
+		}
+		return do(m, rec)
+	})
+}
+
+// withDisk runs an operation on the disk of a VM that is running or stopped, but not moving.
+func (ms *Manager) withDisk(ctx context.Context, id types.VMID, do func(*instance, *record) error) (Info, error) {
 	m, err := ms.find(id)
 	if err != nil {
 		return Info{}, err
@@ -163,9 +177,14 @@ func (ms *Manager) withIdleDisk(ctx context.Context, id types.VMID, do func(*ins
 		return Info{}, err
 	}
 	defer release()
-	rec, err := m.requireIdleDisk()
+	rec, r := m.current()
+	if r == nil {
+		_, err = m.requireIdleDisk()
+	} else if rec.Moving {
+		err = errMoving(&rec)
+	}
 	if err == nil {
-		err = do(m, rec)
+		err = do(m, &rec)
 	}
 	return m.info(), err
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -27,6 +28,7 @@ func arguments(t *Tools, rec *record, cpu, disk string) []string {
 	}
 	image := filepath.Join(inJail, imagesDir, digestName(rec.Image))
 	memory := strconv.FormatInt(rec.MemoryBytes, 10)
+	diskModel, networkModel := deviceModels(&rec.Hardware)
 	args := []string{
 		"-name", string(rec.ID), "-S", "-nodefaults", "-no-user-config", "-display", "none", "-action", "shutdown=pause",
 		"-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny",
@@ -41,8 +43,8 @@ func arguments(t *Tools, rec *record, cpu, disk string) []string {
 			"node-name": diskNode, "driver": "qcow2", "discard": "unmap", "file": qemuObject{"driver": "file", "filename": disk, "discard": "unmap"},
 			"backing": qemuObject{"driver": string(rec.Format), "read-only": true, "file": qemuObject{"driver": "file", "filename": image, "read-only": true}},
 		}.String(),
-		"-device", "virtio-blk-pci,drive=" + diskNode + ",bootindex=1",
-		"-netdev", rec.netdev(), "-device", "virtio-net-pci,netdev=net0,romfile=,mac=" + macOf(rec.ID),
+		"-device", diskModel + ",drive=" + diskNode + ",bootindex=1",
+		"-netdev", rec.netdev(), "-device", networkModel + ",netdev=net0,romfile=,mac=" + macOf(rec.ID),
 	}
 	if rec.Seeded { // virtio, because cloud kernels have no other disk drivers
 		args = append(args, "-blockdev", qemuObject{"node-name": "seed0", "driver": "raw", "read-only": true, "file": qemuObject{"driver": "file", "filename": seedInJail, "read-only": true}}.String(),
@@ -53,7 +55,7 @@ func arguments(t *Tools, rec *record, cpu, disk string) []string {
 			"-blockdev", qemuObject{"node-name": "agent0", "driver": "raw", "read-only": true, "file": qemuObject{"driver": "file", "filename": agentInJail, "read-only": true}}.String(),
 			"-device", "virtio-blk-pci,drive=agent0,serial="+vmidentity.Disk)
 	}
-	return append(args, qmp.Monitor(3)...)
+	return slices.Concat(args, hardwareArguments(&rec.Hardware), qmp.Monitor(3))
 }
 
 func (n qemuObject) String() string {

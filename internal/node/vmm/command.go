@@ -81,6 +81,7 @@ func (m *instance) control(ctx context.Context, r *qemuProcess, rec *record, act
 		if err := r.client.Do(ctx, "system_reset", nil, nil); err != nil {
 			return err
 		}
+		r.boot.restart() // before the response; QEMU's event may come later
 		command, next = "cont", status(types.VMRunning, "reset on request")
 	case types.VMStart, types.VMStop, types.VMRestart:
 		fallthrough

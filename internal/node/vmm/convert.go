@@ -1,10 +1,14 @@
 package vmm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
+	"strconv"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
@@ -39,5 +43,34 @@ func Converter(root string) func(ctx context.Context, from, format, to string, m
 			return err
 		}
 		return os.Chown(to, 0, 0)
+	}
+}
+
+// HeadReader returns a function that reads up to size bytes from the start of the disk in a qcow2 file. root is as for Converter.
+// Errors: ErrUnsupported if qemu-img is not installed.
+func HeadReader(root string) func(ctx context.Context, from string, size int) ([]byte, error) {
+	return func(ctx context.Context, from string, size int) ([]byte, error) {
+		program, err := findImageTool()
+		if err := cmp.Or(err, os.MkdirAll(root, dirMode)); err != nil {
+			return nil, err
+		}
+		to, err := os.CreateTemp(filepath.Dir(root), ".head-")
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _, _ = to.Close(), os.Remove(to.Name()) }()                                     // it is read by then
+		if err := errors.Join(os.Chmod(from, 0o444), to.Chown(jail.Nobody, jail.Nobody)); err != nil { //nolint:gosec // its directory blocks other users
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(ctx, toolTimeout)
+		defer cancel()
+		_, err = runTool(ctx, &jail.Spec{
+			Root: root, Program: program, Args: []string{"dd", "-f", "qcow2", "-O", "raw", "bs=" + strconv.Itoa(size), "count=1", "if=/from", "of=/to"},
+			Binds: []jail.Bind{{From: from, At: "/from"}, {From: to.Name(), At: "/to", Writable: true}}, MaxFileBytes: int64(size),
+		})
+		if err != nil {
+			return nil, err
+		}
+		return io.ReadAll(to)
 	}
 }

@@ -60,7 +60,7 @@ func (ms *Manager) Export(ctx context.Context, id types.VMID, how ExportOptions,
 
 // filesOf returns the files that follow a VM's record. QEMU copies the disk of a running VM, so its file is needed only for the snapshots.
 func filesOf(rec *record, runs bool) []string {
-	var files []string
+	files := rec.hardwareFiles()
 	if rec.Seeded {
 		files = append(files, seedFile)
 	}
@@ -183,8 +183,8 @@ func (ms *Manager) admit(ctx context.Context, c *types.VMCopy, from io.Reader, a
 
 // receive writes the VM's files, and starts QEMU for a VM that was running. The caller holds opLock.
 func (m *instance) receive(ctx context.Context, c *types.VMCopy, from *tar.Reader) error {
-	if !m.HasImage(c.VM.Image) {
-		return errdefs.NotFoundf("image %s is not on node %s", c.VM.Image, m.cfg.Node)
+	if err := m.requireImages(&c.VM); err != nil {
+		return err
 	}
 	was := &record{}
 	head, err := from.Next()
@@ -260,7 +260,7 @@ func (m *instance) receiveFiles(c *types.VMCopy, rec *record, from *tar.Reader) 
 		if err := writeSparse(filepath.Join(m.dir, name), from); err != nil {
 			return err
 		}
-		if name == diskFile {
+		if name != seedFile {
 			if err := os.Chown(filepath.Join(m.dir, name), jail.Nobody, jail.Nobody); err != nil {
 				return err
 			}

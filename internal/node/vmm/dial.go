@@ -118,19 +118,36 @@ func (m *instance) callAgent(ctx context.Context, method, path, body string) err
 // maxAgentResponse is in bytes.
 const maxAgentResponse = 64 << 10
 
+// agentClient sends authenticated requests to a VM's guest agent.
+type agentClient struct{ vm *instance }
+
+// agentURL is a placeholder. agentClient always dials the VM's agent.
+const agentURL = "http://machine"
+
+// Do implements connect.HTTPClient.
+func (c agentClient) Do(req *http.Request) (*http.Response, error) {
+	rec, _ := c.vm.current()
+	if rec.AgentToken == "" {
+		return nil, errNoAgent
+	}
+	way := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return c.vm.Dial(ctx, rec.ID, types.AgentPort)
+	}}
+	req.Header.Set("X-Access-Token", rec.AgentToken)
+	return way.RoundTrip(req)
+}
+
+func (m *instance) requestAgent(ctx context.Context, method, path, body string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, agentURL+path, strings.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	return agentClient{m}.Do(req)
+}
+
 // callAgentJSON is callAgent for a JSON response.
 func (m *instance) callAgentJSON(ctx context.Context, method, path, body string, answer any) error {
-	rec, _ := m.current()
-	if rec.AgentToken == "" {
-		return errNoAgent
-	}
-	way := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return m.Dial(ctx, m.id, types.AgentPort) }}
-	req, err := http.NewRequestWithContext(ctx, method, "http://machine"+path, strings.NewReader(body))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("X-Access-Token", rec.AgentToken)
-	resp, err := way.RoundTrip(req)
+	resp, err := m.requestAgent(ctx, method, path, body)
 	if err != nil {
 		return err
 	}

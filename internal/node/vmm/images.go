@@ -10,9 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 const digestPrefix = "sha256:"
@@ -62,12 +64,33 @@ func (ms *Manager) PutImage(_ context.Context, digest string, from io.Reader) er
 	return os.Rename(f.Name(), ms.imagePath(digest))
 }
 
+// requireImages returns ErrNotFound if the node lacks the base image or a disc of a VM.
+func (ms *Manager) requireImages(vm *types.VM) error {
+	for _, digest := range vm.Images() {
+		if !ms.HasImage(digest) {
+			return errdefs.NotFoundf("image %s is not on node %s", digest, ms.cfg.Node)
+		}
+	}
+	return nil
+}
+
+// dropImages deletes those images of a former VM definition that no VM uses.
+func (ms *Manager) dropImages(vm *types.VM) error {
+	var err error
+	for _, digest := range vm.Images() {
+		if IsDigest(digest) {
+			err = errors.Join(err, ms.dropImage(digest))
+		}
+	}
+	return err
+}
+
 // dropImage deletes an image unless a VM uses it.
 func (ms *Manager) dropImage(digest string) error {
 	ms.mu.Lock()
 	defer ms.mu.Unlock() // so that no VM starts using it concurrently
 	for _, m := range ms.instances {
-		if rec, _ := m.current(); rec.Image == digest {
+		if rec, _ := m.current(); slices.Contains(rec.Images(), digest) {
 			return nil
 		}
 	}

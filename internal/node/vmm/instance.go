@@ -61,6 +61,9 @@ func (m *instance) info() Info {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := Info{VM: m.rec.VM, Status: m.rec.Status, MachineType: m.rec.MachineType, Snapshots: m.rec.Snapshots, Moving: m.rec.Moving, AgentToken: m.rec.AgentToken}
+	if m.run != nil && m.rec.Status.State == types.VMRunning {
+		out.Readiness, _ = m.run.boot.get()
+	}
 	if m.rec.Started {
 		out.Addresses, out.CPURecorded = m.rec.Addresses, m.rec.CPU != nil
 	}
@@ -92,7 +95,7 @@ func status(s types.VMState, reason string) types.VMStatus {
 // Put creates a VM with a disk based on its image, or updates the definition of an existing VM. first is the cloud-init configuration for
 // the first boot, and may be nil. Errors: ErrUnsupported without QEMU, ErrExhausted, ErrNotFound if the node lacks the image.
 func (ms *Manager) Put(ctx context.Context, vm types.VM, first *types.FirstBoot) (Info, error) {
-	if !vm.ID.Valid() || !IsDigest(vm.Image) || !vm.Format.Valid() || vm.CPUs < 1 || vm.MemoryBytes < 1 || vm.DiskBytes < 1 {
+	if !vm.ID.Valid() || !IsDigest(vm.Image) || !vm.Format.Valid() || vm.Hardware.Check() != nil || vm.CPUs < 1 || vm.MemoryBytes < 1 || vm.DiskBytes < 1 {
 		return Info{}, errdefs.Invalidf("VM %.40q: invalid definition", vm.ID)
 	}
 	if _, err := ms.Tools(); err != nil {
@@ -124,9 +127,8 @@ func (ms *Manager) Put(ctx context.Context, vm types.VM, first *types.FirstBoot)
 // create creates the VM's files. The caller holds opLock.
 func (m *instance) create(ctx context.Context, first *types.FirstBoot) error {
 	rec, _ := m.current()
-	image := m.imagePath(rec.Image)
-	if _, err := os.Stat(image); err != nil {
-		return errdefs.NotFoundf("image %s is not on node %s", rec.Image, m.cfg.Node)
+	if err := m.requireImages(&rec.VM); err != nil {
+		return err
 	}
 	held := types.Resources{DiskBytes: rec.DiskBytes}
 	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, held); err != nil {
@@ -134,7 +136,7 @@ func (m *instance) create(ctx context.Context, first *types.FirstBoot) error {
 	}
 	err := m.createDir(&rec)
 	if err == nil {
-		err = m.createDisk(&rec)
+		err = errors.Join(m.createDisk(&rec), m.createHardware(&rec))
 	}
 	if err == nil && first != nil {
 		err = cloudinit.Write(filepath.Join(m.dir, seedFile), seedIdentity(&rec), first)
@@ -188,7 +190,7 @@ func (m *instance) binds(rec *record) []jail.Bind {
 	if rec.AgentToken != "" {
 		out = append(out, jail.Bind{From: m.agent.path, At: agentInJail}, jail.Bind{From: filepath.Join(m.dir, identityFile), At: identityInJail})
 	}
-	return out
+	return append(out, m.hardwareBinds(rec)...)
 }
 
 // destroy unregisters a VM and deletes its files. The caller holds opLock, and QEMU is not running.
@@ -208,7 +210,7 @@ func (m *instance) destroy() error {
 	if err := os.RemoveAll(trash); err != nil {
 		return fmt.Errorf("delete VM %s: %w", m.id, err)
 	}
-	return m.dropImage(rec.Image)
+	return m.dropImages(&rec.VM)
 }
 
 // Delete force-stops a VM and deletes it with its disk. A missing VM is not an error.
@@ -306,6 +308,7 @@ func (m *instance) adopt(ctx context.Context, rec *record, r *qemuProcess) error
 	if err := errors.Join(m.cancelHibernate(ctx, r), m.cfg.Capacity.Adjust(ctx, running(&rec.VM)), m.cfg.Cgroups.Put(string(m.id), r.client.PID(), groupSize(&rec.VM))); err != nil {
 		return err
 	}
+	m.memory.set(m.id, rec.MemoryBytes)
 	m.begin(r)
 	if rec.Ending != nil {
 		m.background(func(ctx context.Context) { m.driveShutdown(ctx, r) })

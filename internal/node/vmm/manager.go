@@ -44,7 +44,7 @@ type capacity interface {
 	Adjust(ctx context.Context, by types.Resources) error
 }
 
-// Config holds the settings and dependencies of the VM manager. All fields except Resolvers are required.
+// Config holds the settings and dependencies of the VM manager. Resolvers and the memory fields are optional.
 type Config struct {
 	// Dir stores all VM files, including their disks.
 	Dir       string
@@ -53,6 +53,9 @@ type Config struct {
 	Networks  networks
 	Capacity  capacity
 	Resolvers []netip.Addr
+	// MemoryBytes is the physical memory for guests, and MemoryOvercommit the setting overcommit-vm-memory.
+	MemoryBytes      int64
+	MemoryOvercommit float64
 	// Agent returns the guest agent's binary.
 	Agent  func() ([]byte, error)
 	Logger *slog.Logger
@@ -67,10 +70,11 @@ const (
 
 // Manager manages the VMs of a node. It is safe for concurrent use.
 type Manager struct {
-	cfg   Config
-	log   *slog.Logger
-	tools *Tools
-	agent *agentDisk
+	cfg    Config
+	log    *slog.Logger
+	tools  *Tools
+	agent  *agentDisk
+	memory *memoryBudget
 	// toolsErr is why the node has no usable QEMU.
 	toolsErr error
 	// recovered is closed once Recover has finished.
@@ -90,12 +94,16 @@ type Manager struct {
 // New locates QEMU. It also succeeds on a host without QEMU, and the manager then rejects VMs with the reason. Close stops the manager and
 // leaves the VMs running.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
+	memory, err := newMemoryBudget(&cfg)
+	if err != nil {
+		return nil, err
+	}
 	for _, dir := range []string{cfg.Dir, filepath.Join(cfg.Dir, rootDir), filepath.Join(cfg.Dir, imagesDir)} {
 		if err := os.MkdirAll(dir, dirMode); err != nil {
 			return nil, fmt.Errorf("create the VM directory: %w", err)
 		}
 	}
-	ms := &Manager{cfg: cfg, log: cfg.Logger, instances: make(map[types.VMID]*instance), changed: make(chan struct{}), recovered: make(chan struct{}), revision: time.Now().UnixNano()}
+	ms := &Manager{cfg: cfg, memory: memory, log: cfg.Logger, instances: make(map[types.VMID]*instance), changed: make(chan struct{}), recovered: make(chan struct{}), revision: time.Now().UnixNano()}
 	ms.agent = newAgentDisk(cfg.Dir, cfg.Agent)
 	ms.ctx, ms.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if ms.tools, ms.toolsErr = ms.findTools(ctx); ms.toolsErr != nil {
@@ -221,6 +229,7 @@ type Info struct {
 	types.VM
 	Status      types.VMStatus
 	MachineType string
+	Readiness   types.VMReadiness
 	Snapshots   []types.VMSnapshot
 	// Moving means that the VM is waiting for the server to decide which node owns it.
 	Moving bool

@@ -183,8 +183,8 @@ func TestSnapshotAndResize(t *testing.T) {
 		t.Helper()
 		do(t, ms, m.ID, types.VMStart, 0)
 		expect(t, console(t, ms, m.ID), want)
-		if _, err := ms.Snapshot(t.Context(), m.ID, "running"); !errors.Is(err, errdefs.ErrConflict) {
-			t.Errorf("snapshot of a running VM: %v", err)
+		if _, err := ms.Rollback(t.Context(), m.ID, "early"); !errors.Is(err, errdefs.ErrConflict) {
+			t.Errorf("rollback of a running VM: %v", err)
 		}
 		do(t, ms, m.ID, types.VMStop, testTimeout)
 		await(t, ms, m.ID, types.VMStopped)

@@ -242,9 +242,10 @@ func (w *world) snapshot(m *vmModel) {
 	if there && errors.Is(err, errdefs.ErrConflict) {
 		return
 	}
-	if w.atRest(m, err) {
-		m.snapshots[name] = m.starts
+	if err != nil {
+		w.t.Error(err)
 	}
+	m.snapshots[name] = m.starts
 }
 
 // one returns a snapshot of a VM, or false if it has none.
@@ -271,9 +272,10 @@ func (w *world) forget(m *vmModel) {
 	if !ok {
 		return
 	}
-	if _, err := w.ms.DeleteSnapshot(w.t.Context(), m.ID, name); w.atRest(m, err) {
-		delete(m.snapshots, name)
+	if _, err := w.ms.DeleteSnapshot(w.t.Context(), m.ID, name); err != nil {
+		w.t.Error(err)
 	}
+	delete(m.snapshots, name)
 }
 
 func (w *world) grow(m *vmModel) {

@@ -50,6 +50,8 @@ type record struct {
 	AgentToken string `json:"agent_token,omitempty"`
 	// Snapshots are in the disk's file.
 	Snapshots []types.VMSnapshot `json:"snapshots,omitempty"`
+	// SnapshotLimit is the number of snapshots that the file size limit of the running QEMU allows; 0 if version 0.2 started it.
+	SnapshotLimit int `json:"snapshot_limit,omitempty"`
 	// Moving blocks starts, because another node may already own the disk. The server's record names the owner.
 	Moving bool `json:"moving,omitempty"`
 	// Ending is set during a shutdown.

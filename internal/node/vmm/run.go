@@ -52,6 +52,7 @@ type qemuProcess struct {
 	// opened are the guest ports that have a forward.
 	opened sync.Map
 	agent  agentHealth
+	boot   bootProgress
 	// viewers counts the VNC clients so far.
 	viewers atomic.Int64
 }
@@ -89,7 +90,7 @@ func (m *instance) turnOn(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start VM %s: %w", rec.Name, err)
 	}
-	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, running(&rec.VM)); err != nil {
+	if err := m.claimRunning(ctx, &rec.VM); err != nil {
 		return err
 	}
 	at, err := m.cfg.Networks.Acquire(ctx, types.SandboxID(m.id), rec.policy())
@@ -100,7 +101,7 @@ func (m *instance) turnOn(ctx context.Context) error {
 	if err == nil {
 		err = m.update(func(r *record) {
 			r.Started, r.Boot, r.Network, r.Ending, r.AgentToken, r.Addresses = true, bootID(), &at, nil, token, nil
-			r.MachineType, r.CPU = board, cpu
+			r.MachineType, r.CPU, r.SnapshotLimit = board, cpu, len(r.Snapshots)+maxLiveSnapshots
 		})
 	}
 	var r *qemuProcess
@@ -163,7 +164,7 @@ func (m *instance) launch(ctx context.Context, rec *record, at *guestnet.Attachm
 		r.disconnect()
 	}
 	if text := output.String(); text != "" {
-		err = fmt.Errorf("%w; QEMU output: %s", err, text)
+		err = errdefs.Unavailablef("%v; QEMU output: %s", err, text) // for example, the host cannot allocate the memory
 	}
 	return nil, err
 }
@@ -198,7 +199,15 @@ func (m *instance) spawn(rec *record, at *guestnet.Attachment, output *os.File) 
 	if m.restoresMemory() {
 		spec.Args = append(spec.Args, "-incoming", "defer")
 	}
-	held := heldDisk(rec).DiskBytes
+	if rec.Hardware.TPM {
+		tpm, err := m.startTPM(rec)
+		if err != nil {
+			return nil, err
+		}
+		spec.Args = append(spec.Args, tpmArguments(3+len(sockets))...)
+		sockets = append(sockets, tpm)
+	}
+	held := rec.DiskBytes * int64(1+rec.SnapshotLimit)
 	spec.MaxFileBytes = held + held/tablesPart + tablesMinBytes
 	spec.Binds, spec.Output, spec.Files, spec.NetNS, spec.Resolvers = m.binds(rec), output, sockets, at.NetNS, m.cfg.Resolvers
 	spec.Ping = !rec.inNetwork() // QEMU's user network forwards the guest's pings through echo sockets

@@ -29,7 +29,10 @@ func (r *qemuProcess) handleEvent(e qmp.Event) {
 			text = "the disk of its node is full: free some space, then resume it"
 		}
 		r.lastError.Store(&text)
-	case "STOP", "RESUME", "SHUTDOWN", "SUSPEND", "SUSPEND_DISK", "WAKEUP", "GUEST_PANICKED", "RESET":
+	case "RESET":
+		r.agent.up.Store(false)
+		r.boot.restart()
+	case "STOP", "RESUME", "SHUTDOWN", "SUSPEND", "SUSPEND_DISK", "WAKEUP", "GUEST_PANICKED":
 	default:
 		return
 	}
@@ -45,6 +48,7 @@ func (r *qemuProcess) requestStatus() {
 
 // begin starts supervising a QEMU process. The caller holds opLock.
 func (m *instance) begin(r *qemuProcess) {
+	r.boot.restart()
 	m.mu.Lock()
 	m.run = r
 	m.mu.Unlock()
@@ -58,6 +62,7 @@ func (m *instance) supervise(ctx context.Context, r *qemuProcess) {
 	defer stop()
 	m.background(func(context.Context) { r.agent.watch(watching, m.probeAgent) })
 	m.background(func(context.Context) { m.learnAddresses(watching, r) })
+	m.background(func(context.Context) { m.watchBoot(watching, r) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -221,6 +226,7 @@ func (m *instance) clear(ctx context.Context, next types.VMStatus) error {
 	if err := m.cfg.Cgroups.Remove(ctx, string(m.id)); err != nil {
 		return err // some of its processes may still be running
 	}
+	m.memory.set(m.id, 0)
 	err := m.cfg.Networks.Release(ctx, types.SandboxID(m.id))
 	if roomErr := m.cfg.Capacity.Adjust(ctx, types.Resources{}.Sub(running(&rec.VM))); roomErr != nil {
 		return roomErr

@@ -254,7 +254,7 @@ func windowSize(tty *os.File) *process.PTY_Size {
 // Printable replaces non-printable characters, which could break a table or control the terminal. Use it for text from users and sandboxes.
 func Printable(s string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
+		if unicode.IsGraphic(r) || unicode.Is(unicode.Join_Control, r) { // Persian and Indic names contain joiners
 			return r
 		}
 		return unicode.ReplacementChar

@@ -11,7 +11,7 @@ func VMToWire(v *types.VM) *vmv1.Machine {
 		Id: string(v.ID), Name: v.Name, Project: string(v.Project), Image: v.Image, ImageName: v.ImageName, Format: string(v.Format),
 		Cpus: int32(v.CPUs), MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, //nolint:gosec // validated when the VM was requested
 		CreatedAt: TimeToWire(v.CreatedAt), CreatedBy: v.CreatedBy, User: v.User, Network: v.Member.Network, NetworkAddress: v.Member.Address,
-		Egress: EgressToWire(v.Egress),
+		Egress: EgressToWire(v.Egress), Hardware: hardwareToWire(&v.Hardware),
 	}
 }
 
@@ -22,7 +22,24 @@ func VMFromWire(node types.NodeID, w *vmv1.Machine) types.VM {
 		Format: types.DiskFormat(w.GetFormat()), CPUs: int(w.GetCpus()), MemoryBytes: w.GetMemoryBytes(), DiskBytes: w.GetDiskBytes(), AutoStart: w.GetAutoStart(),
 		CreatedAt: TimeFromWire(w.GetCreatedAt()), CreatedBy: w.GetCreatedBy(), User: w.GetUser(),
 		Member: types.VMMember{Network: w.GetNetwork(), Address: w.GetNetworkAddress()}, Egress: EgressFromWire(w.GetEgress()),
+		Hardware: hardwareFromWire(w.GetHardware()),
 	}
+}
+
+func hardwareToWire(h *types.VMHardware) *vmv1.Hardware {
+	w := &vmv1.Hardware{Firmware: string(h.Firmware), Devices: string(h.Devices), Tpm: h.TPM}
+	for _, d := range h.Discs {
+		w.Discs = append(w.Discs, &vmv1.Disc{Name: d.Name, Digest: d.Digest})
+	}
+	return w
+}
+
+func hardwareFromWire(w *vmv1.Hardware) types.VMHardware {
+	h := types.VMHardware{Firmware: types.Firmware(w.GetFirmware()), Devices: types.DeviceProfile(w.GetDevices()), TPM: w.GetTpm()}
+	for _, d := range w.GetDiscs() {
+		h.Discs = append(h.Discs, types.Disc{Name: d.GetName(), Digest: d.GetDigest()})
+	}
+	return h
 }
 
 // FirstBootToWire encodes a first-boot configuration.

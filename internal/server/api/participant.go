@@ -1,6 +1,7 @@
 package api
 
 import (
+	"net/http"
 	"strings"
 
 	"github.com/cloister-dev/cloister/client"
@@ -22,6 +23,10 @@ func (op *operation) byParticipantToken(token string) bool {
 		id = at.ID
 	}
 	if !known || id == "" || idIn(op.pattern, op.request.URL.Path) != id {
+		return false
+	}
+	writes := op.request.Method != http.MethodGet || op.route.Has(httpio.Interactive)
+	if writes && op.route.Has(httpio.ParticipantGuest) && at.Stopped { // the machine runs while its files are collected
 		return false
 	}
 	op.request.Header.Del(client.ProjectHeader) // the workshop determines the project

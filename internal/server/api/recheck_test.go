@@ -70,7 +70,7 @@ func (c *caller) open(r *http.Request) func() bool {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.handler.ServeHTTP(hijackable{httptest.NewRecorder(), r.Body}, r)
+		serveAbortable(c.handler, hijackable{httptest.NewRecorder(), r.Body}, r)
 	}()
 	return func() bool {
 		select {

@@ -98,7 +98,11 @@ func TestEveryWriteIsAudited(t *testing.T) {
 			got := decode[[]client.AuditRecord](t, root.do("GET", "/v1/audit?after="+strconv.FormatInt(last, 10), ""))
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
 			typesThere := r.Pattern == "GET /v1/vms/{id}/console" || r.Pattern == "GET /v1/vms/{id}/screen" || r.Pattern == "GET /v1/vms/{id}/ports/{port}" || strings.HasSuffix(r.Pattern, "/terminal")
-			want := refused || typesThere || method != "GET" && r.Pattern != "POST /v1/schedule/explain" && r.Pattern != "POST /v1/workshops/roster" && r.Pattern != "POST /v1/templates/plan"
+			exports := strings.HasSuffix(path, "/export") || strings.HasSuffix(path, "/work")
+			want := refused || typesThere || exports || method != "GET" && !slices.Contains([]string{
+				"/v1/schedule/explain", "/v1/templates/plan", "/slaves/heartbeat",
+				"/v1/workshops/roster", "/v1/workshops/roster/report", "/v1/workshops/capacity", "/v1/workshops/{id}/preview",
+			}, path)
 			if want != (len(got) == 1) || len(got) > 1 {
 				t.Fatalf("%s as %s of %s: %d, %+v", r.Pattern, one.role, one.project, w.Code, got)
 			}

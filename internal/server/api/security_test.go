@@ -52,6 +52,8 @@ var effects = map[effect][]string{
 		"GET /v2/sandboxes", "GET /sandboxes", "GET /sandboxes/metrics", "GET /sandboxes/{id}", "GET /sandboxes/{id}/metrics", "GET /sandboxes/{id}/logs", "GET /v2/sandboxes/{id}/logs",
 		"GET /v1/vms", "GET /v1/vms/{id}", "GET /v1/vms/{id}/screenshot", "GET /v1/vms/{id}/credentials", "GET /vms/{id}", "GET /v1/images", "GET /v1/images/{id}",
 		"GET /v1/workshops", "GET /v1/workshops/{id}", "GET /v1/workshops/{id}/screens", "GET /v1/workshops/{id}/place", "POST /v1/workshops/roster",
+		"GET /vms", "GET /v1/vms/{id}/metrics", "GET /v1/image-catalog", "POST /v1/workshops/roster/report", "POST /v1/workshops/capacity", "POST /v1/workshops/{id}/preview",
+		"GET /v1/images/{id}/export", "GET /v1/workshops/{id}/place/work", // downloads that the tenant of these tests cannot keep open
 		"GET /v1/volumes", "GET /v1/volumes/{id}", "GET /volumes", "GET /volumes/{id}", "GET /volumecontent/{id}/dir", "GET /volumecontent/{id}/path", "GET /v1/storage-classes",
 		"GET /v1/networks", "GET /v1/networks/{name}", "GET /v1/snapshots", "GET /snapshots",
 		"GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
@@ -68,6 +70,7 @@ var effects = map[effect][]string{
 	streams: {
 		"GET /v1/watch", "GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/files", "GET /v1/workshops/{id}/participants/{participant}/terminal",
 		"GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "GET /v1/vms/{id}/ports/{port}", "GET /volumecontent/{id}/file", "GET /volumecontent/{id}/tree",
+		"GET /v1/vms/{id}/export", "GET /v1/workshops/{id}/work", "PUT /v1/workshops/{id}/work",
 	},
 	changes: {
 		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}",
@@ -77,6 +80,7 @@ var effects = map[effect][]string{
 		"PATCH /templates/{id}", "PATCH /v2/templates/{id}", "DELETE /templates/tags", "DELETE /templates/{id}",
 		"POST /v1/volumes/{id}/recover", "POST /v1/volumes/{id}/rotate-token", "DELETE /v1/volumes/{id}", "DELETE /volumes/{id}", "PATCH /volumecontent/{id}/path", "DELETE /volumecontent/{id}/path",
 		"POST /v1/networks/{name}/exposure", "DELETE /v1/networks/{name}",
+		"POST /v1/vms/{id}/password", "POST /v1/workshops/{id}/place/restart",
 		"POST /v1/vms/{id}/actions/{action}", "POST /v1/vms/{id}/snapshots/{name}/rollback", "DELETE /v1/vms/{id}/snapshots/{name}", "DELETE /v1/vms/{id}/credentials/{name}", "DELETE /v1/vms/{id}",
 		"POST /vms/{id}/start", "POST /vms/{id}/stop", "DELETE /vms/{id}", "DELETE /v1/images/{id}",
 		"POST /v1/workshops/{id}/link", "POST /v1/workshops/{id}/participants/{participant}/link", "POST /v1/workshops/{id}/participants/{participant}/reset", "POST /v1/workshops/{id}/place/reset",
@@ -179,6 +183,8 @@ var examples = map[string]string{
 	"PATCH /v1/workshops/{id}":               `{"places":4}`,
 	"POST /v1/workshops/{id}/participants":   `{"people":[{"name":"NEW"}]}`,
 	"POST /v1/workshops/{id}/join":           `{"token":"LINK"}`,
+	"POST /v1/workshops/{id}/preview":        `{"token":"LINK"}`,
+	"POST /v1/workshops/capacity":            `{"template":"TEMPLATE","places":1}`,
 	"POST /v1/keys":                          `{"name":"NEW","role":"viewer"}`,
 	"POST /api-keys":                         `{"name":"NEW"}`,
 	"PATCH /api-keys/{id}":                   `{"name":"NEW"}`,
@@ -340,8 +346,18 @@ func (x *tenant) send(t *testing.T, pattern string, change ...func(*http.Request
 	for _, c := range change {
 		c(r)
 	}
-	x.handler.ServeHTTP(w, r)
+	serveAbortable(x.handler, w, r)
 	return w
+}
+
+// serveAbortable lets a handler abort its response, as http.Server does.
+func serveAbortable(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	defer func() {
+		if v := recover(); v != nil && v != any(http.ErrAbortHandler) {
+			panic(v)
+		}
+	}()
+	h.ServeHTTP(w, r)
 }
 
 // withBody replaces the body of a request.

@@ -45,6 +45,15 @@ func (g *Guest) List(ctx context.Context, dir string) (string, []Entry, error) {
 	return at.GetEntry().GetPath(), out, nil
 }
 
+// Stat describes a file or directory. Errors: ErrNotFound.
+func (g *Guest) Stat(ctx context.Context, file string) (Entry, error) {
+	at, err := g.files.Stat(ctx, &filesystem.StatRequest{Path: file})
+	if err != nil {
+		return Entry{}, g.wrapError(err)
+	}
+	return entryOf(at.GetEntry()), nil
+}
+
 func entryOf(e *filesystem.EntryInfo) Entry {
 	kind := "file"
 	switch {

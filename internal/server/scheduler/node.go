@@ -53,6 +53,8 @@ type Source interface{ Uint64() uint64 }
 // Request describes the sandbox to place.
 type Request struct {
 	Resources types.Resources
+	// VMs is set if the request is for a VM.
+	VMs *VMHosts
 	// Engine must be one of the node's engines; empty accepts any.
 	Engine string
 	// Image must be among the node's images, unless the node can fetch it. Empty accepts any node.

@@ -9,6 +9,10 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		Limit: p.limit(n.Capacity),
 	}
 	v.Free = v.Limit.Sub(n.Allocated)
+	if r.VMs != nil {
+		r.VMs.ByNode[n.ID].narrow(&v)
+		v.Warm = 0 // a VM cannot use a warm sandbox
+	}
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)
 	hasImage := n.hasImage(r.Image)
@@ -61,6 +65,9 @@ func (p *rules) parts(n *Node, r *Request, v *Verdict, against int, hasImage boo
 		Sandboxes: fewSandboxes / float64(fewSandboxes+max(0, n.Sandboxes)),
 		UsedCPU:   1 - min(1, max(0, n.UsedCPU)), UsedMemory: 1 - min(1, max(0, n.UsedMemory)),
 		Affinity: preferred(n.Labels, r.Preferences, against),
+	}
+	if r.VMs != nil {
+		r.VMs.score(n, &parts)
 	}
 	if p.Strategy == Binpack {
 		parts.Load, parts.Sandboxes = 1-parts.Load, 1-parts.Sandboxes

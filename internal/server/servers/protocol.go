@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 )
 
@@ -111,10 +112,10 @@ func (m *Manager) wantedImages() []string {
 		all = append(all, im.Digest)
 	}
 	for _, vm := range m.cfg.Store.VMs() {
-		all = append(all, vm.Image)
+		all = append(all, vm.Images()...)
 	}
 	slices.Sort(all)
-	return slices.DeleteFunc(slices.Compact(all), func(digest string) bool { return digest == "" })
+	return slices.DeleteFunc(slices.Compact(all), func(digest string) bool { return digest == "" || digest == types.BlankImage })
 }
 
 // ReplicateImage implements vmimages.Replicate on the leader. Errors: ErrUnavailable if too few servers are reachable.

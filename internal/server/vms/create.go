@@ -41,6 +41,10 @@ type Request struct {
 	CPUs        int
 	MemoryBytes int64
 	DiskBytes   int64
+	// ISOs name the images for the CD drives. With one, Image may be empty.
+	ISOs []string
+	// Hardware overrides the image's defaults. Its discs are ignored.
+	Hardware types.VMHardware
 	// Node is the name or ID of the required node. If it is empty, the scheduler chooses.
 	Node      string
 	AutoStart bool
@@ -68,7 +72,7 @@ type Request struct {
 // Errors: ErrInvalid, ErrNotFound for the image, ErrConflict if the name is taken, ErrExhausted or ErrUnavailable if no node accepts the
 // VM.
 func (vs *Manager) Create(ctx context.Context, req *Request) (VM, error) {
-	if err := errors.Join(vs.requireServer(), types.CheckVMName(req.Name), req.First.Check(), checkKeys(req.First.SSHKeys)); err != nil {
+	if err := errors.Join(vs.requireServer(), types.CheckVMName(req.Name), req.First.Check(), checkKeys(req.First.SSHKeys), CheckUserData(req.First.UserData)); err != nil {
 		return VM{}, err
 	}
 	v, err := vs.newRecord(ctx, req)
@@ -92,7 +96,7 @@ func (vs *Manager) Measure(ctx context.Context, req *Request) (types.Resources, 
 
 // checkFits rejects a VM that is too large for its node or, if it has none yet, for every node.
 func (vs *Manager) checkFits(v *types.VM) error {
-	if d := vs.cluster.Nodes.Place(scheduler.Request{Resources: v.Size(), Engine: EngineName, Only: v.Node}, time.Now()); d.TooLarge {
+	if d := vs.cluster.Nodes.Place(scheduler.Request{Resources: v.Size(), Engine: EngineName, Only: v.Node, VMs: vs.Hosts()}, time.Now()); d.TooLarge {
 		return cluster.PlacementError(d)
 	}
 	return nil
@@ -100,14 +104,17 @@ func (vs *Manager) checkFits(v *types.VM) error {
 
 // newRecord returns the record for a VM that does not exist yet.
 func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error) {
-	image, err := vs.images.Find(ctx, req.Image)
+	image, err := vs.baseImage(ctx, req)
 	if err != nil {
 		return types.VM{}, err
 	}
 	v := types.VM{
 		ID: types.NewVMID(), Name: req.Name, Project: types.ScopeOf(ctx).Project(), Image: image.Digest, ImageName: image.Name, Format: image.Format,
 		CPUs: cmp.Or(req.CPUs, defaultCPUs), MemoryBytes: cmp.Or(req.MemoryBytes, defaultMemory), DiskBytes: cmp.Or(req.DiskBytes, max(defaultDisk, image.DiskBytes)),
-		AutoStart: req.AutoStart, CreatedAt: time.Now().UTC(), CreatedBy: req.By, User: req.First.User, Ports: &req.Ports,
+		AutoStart: req.AutoStart, CreatedAt: time.Now().UTC(), CreatedBy: req.By, User: req.First.User, Ports: &req.Ports, Keyboard: image.Keyboard,
+	}
+	if v.Hardware, err = vs.hardwareFor(ctx, req, &image.Hardware); err != nil {
+		return types.VM{}, err
 	}
 	v.Egress, err = vs.cluster.Ceilings.Of(v.Project).Admit(req.Egress, false)
 	return v, cmp.Or(err, checkSize(&v, &image))
@@ -117,7 +124,7 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 func (vs *Manager) provision(ctx context.Context, v *types.VM, req *Request) error {
 	v.Egress = vs.cluster.Ceilings.Of(v.Project).Narrow(v.Egress) // a duplicate has the rules of its source
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
-	if err := errors.Join(vs.constrain(&ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v)); err != nil {
+	if err := errors.Join(vs.constrain(&ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v), vs.needHardware(&ask, &v.Hardware)); err != nil {
 		return err
 	}
 	key, err := vs.loginKeyLine(v.ID)
@@ -200,6 +207,7 @@ func (vs *Manager) beginCreate(id types.VMID) (done func()) {
 	return func() {
 		vs.mu.Lock()
 		delete(vs.creating, id)
+		delete(vs.placed, id)
 		vs.mu.Unlock()
 		if v, ok := vs.cfg.Records.VMOf(id); ok {
 			vs.publish(&v)
@@ -215,7 +223,7 @@ func (vs *Manager) isCreating(id types.VMID) bool {
 
 // place creates and starts the VM on the first candidate node that succeeds. On success v.Node names that node.
 func (vs *Manager) place(ctx context.Context, v *types.VM, ask *scheduler.Request, req *Request) error {
-	d := vs.cluster.Nodes.Place(*ask, time.Now())
+	d := vs.schedule(*v, ask, !req.Off)
 	if len(d.Candidates) == 0 {
 		return cluster.PlacementError(d)
 	}
@@ -240,15 +248,18 @@ func (vs *Manager) place(ctx context.Context, v *types.VM, ask *scheduler.Reques
 func (vs *Manager) createAt(ctx context.Context, node types.NodeID, v *types.VM, req *Request) error {
 	done := vs.cluster.Nodes.Dispatch(node, v.Size())
 	defer done(nil)
-	if err := vs.client.sendImage(ctx, node, v.Image); err != nil {
+	if err := vs.client.sendImages(ctx, node, v); err != nil {
 		return err
 	}
 	at := *v
 	at.Node = node
 	var err error
-	if req.source != nil {
+	switch {
+	case req.source != nil:
 		err = vs.copy(ctx, req.source, &types.VMCopy{VM: at, SSHKeys: req.First.SSHKeys})
-	} else {
+	case req.Image == "" && req.First.UserData == "": // the installer creates the users
+		err = vs.put(ctx, node, &at, nil)
+	default:
 		err = vs.put(ctx, node, &at, &req.First)
 	}
 	if err == nil && !req.Off {

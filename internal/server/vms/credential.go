@@ -79,7 +79,7 @@ func (cs *credentials) CreateCredential(ctx context.Context, ref, name string, t
 	_, err = cs.records.UpdateVM(ctx, v, func(v *types.VM) error {
 		valid := slices.DeleteFunc(slices.Clone(v.Credentials), func(old types.VMCredential) bool { return !now.Before(old.ExpiresAt) })
 		if slices.ContainsFunc(valid, func(old types.VMCredential) bool { return old.Name == name }) {
-			return errdefs.Conflictf("VM %s already has a credential %s; revoke it with `cloister vm credential revoke %s %s`", v.Name, name, v.Name, name)
+			return errdefs.Conflictf("VM %s already has a credential %q; revoke it with `cloister vm credential revoke`", v.Name, name)
 		}
 		if len(valid) >= maxCredentials {
 			return errdefs.Exhaustedf("VM %s has reached the limit of %d credentials; revoke one first", v.Name, maxCredentials)

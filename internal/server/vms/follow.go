@@ -36,7 +36,9 @@ type node struct {
 	movesRunning, movesLive bool
 	// keepsCPU means that it gives an arriving VM its recorded CPU features, or rejects it.
 	keepsCPU bool
-	vms      map[types.VMID]nodeVM
+	// memoryLimit limits the memory of its running VMs, in bytes. 0 means no separate limit.
+	memoryLimit int64
+	vms         map[types.VMID]nodeVM
 }
 
 // nodeVM is a VM as its node reports it.
@@ -45,6 +47,7 @@ type nodeVM struct {
 	status    types.VMStatus
 	snapshots []types.VMSnapshot
 	addresses []string
+	readiness types.VMReadiness
 	// moving means that the VM is part of a move whose outcome the node does not know yet.
 	moving bool
 	// cpuRecorded means that the node recorded the CPU features of the running guest.
@@ -55,7 +58,7 @@ type nodeVM struct {
 
 func nodeVMFromWire(id types.NodeID, w *vmv1.Machine) nodeVM {
 	f := nodeVM{vm: wire.VMFromWire(id, w), status: wire.VMStatusFromWire(w.GetStatus()), moving: w.GetMoving(), agentToken: w.GetAgentToken(), addresses: w.GetAddresses()}
-	f.cpuRecorded = w.GetCpuRecorded()
+	f.cpuRecorded, f.readiness = w.GetCpuRecorded(), types.VMReadiness(w.GetReadiness())
 	for _, s := range w.GetSnapshots() {
 		f.snapshots = append(f.snapshots, types.VMSnapshot{Name: s.GetName(), CreatedAt: wire.TimeFromWire(s.GetCreatedAt())})
 	}
@@ -158,7 +161,7 @@ func (vs *Manager) markUnreachable(id types.NodeID) {
 // applyPoll replaces the state of a node's VMs, except those that commands have changed since the poll started.
 func (vs *Manager) applyPoll(ctx context.Context, id types.NodeID, resp *vmv1.FollowResponse) {
 	now := &node{reachable: true, accel: resp.GetAccel(), movesRunning: resp.GetMovesRunning(), movesLive: resp.GetMovesLive(), vms: make(map[types.VMID]nodeVM, len(resp.GetMachines()))}
-	now.keepsCPU = resp.GetKeepsCpu()
+	now.keepsCPU, now.memoryLimit = resp.GetKeepsCpu(), resp.GetMemoryLimitBytes()
 	for _, w := range resp.GetMachines() {
 		f := nodeVMFromWire(id, w)
 		now.vms[f.vm.ID] = f
@@ -298,6 +301,6 @@ func (vs *Manager) withStatus(v types.VM) VM {
 	if !ok {
 		return unknown("node %s does not have the VM: its disk is missing from the node's data directory", name)
 	}
-	out.Status, out.Accel, out.Snapshots, out.Addresses = f.status, n.accel, f.snapshots, f.addresses
+	out.Status, out.Accel, out.Snapshots, out.Addresses, out.Readiness = f.status, n.accel, f.snapshots, f.addresses, f.readiness
 	return out
 }

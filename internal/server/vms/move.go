@@ -30,10 +30,11 @@ func (vs *Manager) Duplicate(ctx context.Context, ref string, req *Request) (VM,
 	if err != nil {
 		return VM{}, err
 	}
-	if s := vs.withStatus(of).Status.State; !s.Off() && s != types.VMUnknown { // the node makes the final check
-		return VM{}, errdefs.Conflictf("VM %s is %s; run `cloister vm stop %s` first", of.Name, s, of.Name)
+	if err := vs.requireOff(&of); err != nil {
+		return VM{}, err
 	}
 	next := of
+	next.Protected = false
 	next.ID, next.Name, next.Node, next.Credentials, next.CreatedAt, next.CreatedBy = types.NewVMID(), req.Name, "", nil, time.Now().UTC(), req.By
 	req.source = &of
 	if err := vs.provision(ctx, &next, req); err != nil {
@@ -104,8 +105,8 @@ func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
 	if err != nil {
 		return VM{}, err
 	}
-	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName}
-	if err := errors.Join(vs.constrain(&ask, &Request{Node: node}), needNetworks(&ask, &v)); err != nil {
+	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
+	if err := errors.Join(vs.constrain(&ask, &Request{Node: node}), needNetworks(&ask, &v), vs.needHardware(&ask, &v.Hardware)); err != nil {
 		return VM{}, err
 	}
 	if node == "" || ask.Only == v.Node {
@@ -124,7 +125,7 @@ func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
 	defer done()
 	next := v
 	next.Node, next.Credentials = ask.Only, nil
-	err = vs.client.sendImage(ctx, next.Node, v.Image)
+	err = vs.client.sendImages(ctx, next.Node, &v)
 	if err == nil {
 		err = vs.transfer(ctx, &v, &next)
 	}

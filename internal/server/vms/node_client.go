@@ -50,6 +50,16 @@ func (c *nodeClient) call(ctx context.Context, id types.NodeID, do func(context.
 	return err
 }
 
+// sendImages uploads the base image and the discs of a VM to a node.
+func (c *nodeClient) sendImages(ctx context.Context, node types.NodeID, v *types.VM) error {
+	for _, digest := range v.Images() {
+		if err := c.sendImage(ctx, node, digest); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // sendImage uploads an image to a node, unless the node already has it.
 func (c *nodeClient) sendImage(ctx context.Context, node types.NodeID, digest string) error {
 	_, _, err := c.transfers.Do(ctx, imageOnNode{node, digest}, func(ctx context.Context) (struct{}, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
 )
 
-// Snapshot takes a snapshot of a VM's disk. Errors: ErrNotFound, ErrInvalid, ErrConflict if the VM is on, ErrExhausted.
+// Snapshot takes a snapshot of a VM's disk. Errors: ErrNotFound, ErrInvalid, ErrConflict, ErrExhausted.
 func (vs *Manager) Snapshot(ctx context.Context, ref, name string) (VM, error) {
 	return vs.withSnapshot(ctx, ref, name, func(v *types.VM) error {
 		grown := func(now VM) types.Resources { return now.Size().Add(sizeWith(&now.VM, now.Snapshots)) }
@@ -18,10 +18,15 @@ func (vs *Manager) Snapshot(ctx context.Context, ref, name string) (VM, error) {
 
 // Rollback restores a VM's disk to a snapshot. Errors: ErrNotFound, ErrInvalid, ErrConflict if the VM is on.
 func (vs *Manager) Rollback(ctx context.Context, ref, name string) (VM, error) {
-	return vs.withSnapshot(ctx, ref, name, func(v *types.VM) error { return vs.callSnapshot(ctx, v, name, "rollback") })
+	return vs.withSnapshot(ctx, ref, name, func(v *types.VM) error {
+		if err := checkUnprotected(v); err != nil {
+			return err
+		}
+		return vs.callSnapshot(ctx, v, name, "rollback")
+	})
 }
 
-// DeleteSnapshot deletes a snapshot of a VM's disk. Errors: ErrNotFound, ErrInvalid, ErrConflict if the VM is on.
+// DeleteSnapshot deletes a snapshot of a VM's disk. Errors: ErrNotFound, ErrInvalid, ErrConflict.
 func (vs *Manager) DeleteSnapshot(ctx context.Context, ref, name string) (VM, error) {
 	return vs.withSnapshot(ctx, ref, name, func(v *types.VM) error { return vs.callSnapshot(ctx, v, name, "remove") })
 }

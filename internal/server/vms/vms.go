@@ -3,7 +3,7 @@
 // It owns the VM records, places VMs on nodes, and polls the nodes for VM status. Package vmm runs the VMs on each node. A VM's record
 // names the one node that has its disk, and the server never starts the VM on any other node.
 //
-// mu guards the state reported by nodes and is never held during an RPC.
+// mu guards the state reported by nodes and is never held during an RPC. scheduling comes before it in the lock order.
 package vms
 
 import (
@@ -54,7 +54,7 @@ type Config struct {
 
 // Manager manages the virtual machines of a cluster. It is safe for concurrent use.
 type Manager struct {
-	updates *cluster.Locks
+	updates, exports *cluster.Locks
 	*credentials
 
 	cluster *cluster.Cluster
@@ -62,12 +62,16 @@ type Manager struct {
 	cfg     Config
 	client  *nodeClient
 	growing flight.Group[types.VMID, struct{}]
+	// scheduling serializes the placement of new VMs.
+	scheduling sync.Mutex
 
 	mu    sync.Mutex
 	nodes map[types.NodeID]*node
 	polls map[types.NodeID]*poll
 	// creating has the VMs with a create request in flight.
 	creating map[types.VMID]bool
+	// placed has those of them for which a node has been chosen.
+	placed map[types.VMID]placement
 	// moving has the VMs with a move request in flight.
 	moving map[types.VMID]bool
 	// settling is the VM whose earlier move settleAll is currently finishing.
@@ -79,6 +83,7 @@ func New(cl *cluster.Cluster, images *vmimages.Manager, cfg Config) *Manager {
 	vs := &Manager{
 		cluster: cl, images: images, cfg: cfg, nodes: make(map[types.NodeID]*node), polls: make(map[types.NodeID]*poll),
 		updates: cluster.NewLocks(), creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool),
+		exports: cluster.NewLocks(), placed: make(map[types.VMID]placement),
 		client: &nodeClient{cluster: cl, images: images, service: cfg.Service, reach: cfg.HTTPClient},
 	}
 	vs.credentials = &credentials{vms: vs, records: cfg.Records, keySecret: cfg.KeySecret, sshAddress: cfg.SSHAddress}
@@ -100,7 +105,8 @@ func (vs *Manager) requireServer() error {
 // VM is a VM record with the status that its node last reported.
 type VM struct {
 	types.VM
-	Status types.VMStatus
+	Status    types.VMStatus
+	Readiness types.VMReadiness
 	// Accel is the CPU accelerator: kvm, or the much slower tcg.
 	Accel string
 	// Snapshots are the snapshots of the VM's disk.
@@ -218,12 +224,36 @@ type Change struct {
 	// CPUs, MemoryBytes and DiskBytes can change only while the VM is off. The disk can only grow.
 	CPUs                   *int
 	MemoryBytes, DiskBytes *int64
+	Protected              *bool
+	// ISOs replaces the discs while the VM is off.
+	ISOs *[]string
 }
 
 func set[T any](to, from *T) {
 	if from != nil {
 		*to = *from
 	}
+}
+
+func (c *Change) apply(v *types.VM) error {
+	set(&v.Name, c.Name)
+	set(&v.AutoStart, c.AutoStart)
+	set(&v.Protected, c.Protected)
+	set(&v.CPUs, c.CPUs)
+	set(&v.MemoryBytes, c.MemoryBytes)
+	set(&v.DiskBytes, c.DiskBytes)
+	if c.ClosedPorts != nil {
+		v.Ports = &types.Ports{Closed: *c.ClosedPorts}
+	}
+	return nil
+}
+
+// checkUnprotected rejects an operation that would destroy the data of a protected VM.
+func checkUnprotected(v *types.VM) error {
+	if v.Protected {
+		return errdefs.Conflictf("VM %s is protected; run `cloister vm protect %s off` first", v.Name, v.Name)
+	}
+	return nil
 }
 
 // Update changes a VM's record and sends it to the node. Errors: ErrNotFound, ErrInvalid, ErrConflict if the name is taken, ErrExhausted.
@@ -238,6 +268,11 @@ func (vs *Manager) Update(ctx context.Context, ref string, c Change) (VM, error)
 			return VM{}, err
 		}
 	}
+	if c.ISOs != nil {
+		if err := vs.changeDiscs(ctx, &v, *c.ISOs); err != nil {
+			return VM{}, err
+		}
+	}
 	if c.CPUs != nil || c.MemoryBytes != nil || c.DiskBytes != nil { // the node must accept the new size first
 		next := v
 		set(&next.CPUs, c.CPUs)
@@ -249,17 +284,7 @@ func (vs *Manager) Update(ctx context.Context, ref string, c Change) (VM, error)
 		c.CPUs, c.MemoryBytes, c.DiskBytes = &next.CPUs, &next.MemoryBytes, &next.DiskBytes
 	}
 	old := v.Name
-	v, err = vs.cfg.Records.UpdateVM(ctx, v, func(v *types.VM) error {
-		set(&v.Name, c.Name)
-		set(&v.AutoStart, c.AutoStart)
-		set(&v.CPUs, c.CPUs)
-		set(&v.MemoryBytes, c.MemoryBytes)
-		set(&v.DiskBytes, c.DiskBytes)
-		if c.ClosedPorts != nil {
-			v.Ports = &types.Ports{Closed: *c.ClosedPorts}
-		}
-		return nil
-	})
+	v, err = vs.cfg.Records.UpdateVM(ctx, v, c.apply)
 	if err != nil {
 		return VM{}, err
 	}
@@ -309,7 +334,7 @@ func (vs *Manager) Delete(ctx context.Context, ref string) error {
 	if _, connected := vs.cfg.Service(v.Node); vs.cluster.Nodes.Has(v.Node) && (!connected || vs.cluster.Nodes.IsDown(v.Node)) {
 		return errdefs.Unavailablef("cannot remove VM %s: node %s is unreachable; retry when it is back", v.Name, vs.cluster.Nodes.NameOf(v.Node))
 	}
-	if v, err = vs.cfg.Records.UpdateVM(ctx, v, func(v *types.VM) error { v.Removing = true; return nil }); err != nil {
+	if v, err = vs.cfg.Records.UpdateVM(ctx, v, func(v *types.VM) error { v.Removing = true; return checkUnprotected(v) }); err != nil {
 		return err
 	}
 	if v.Node != "" && vs.cluster.Nodes.Has(v.Node) { // a node that left the cluster took the disk with it
@@ -326,7 +351,7 @@ func (vs *Manager) Delete(ctx context.Context, ref string) error {
 		vs.cfg.Networks.DeleteVM(types.SandboxID(v.ID))
 	}
 	vs.emit(ctx, "vm_removed", &v, "removed")
-	return vs.images.DeleteIfUnused(v.Image)
+	return vs.images.DeleteIfUnused(v.Images()...)
 }
 
 func (vs *Manager) removeAt(ctx context.Context, node types.NodeID, id types.VMID) error {

@@ -20,6 +20,10 @@ type backend interface {
 	create(ctx context.Context, w *types.Workshop, p *types.Participant) error
 	// start starts a participant's machine, and reports whether it still exists.
 	start(ctx context.Context, w *types.Workshop, p *types.Participant) (there bool, err error)
+	// ready reports whether the guest agent of a started machine can be used. It fails if waiting would not help.
+	ready(ctx context.Context, p *types.Participant) (bool, error)
+	// restart ends all processes and retains the files. start must follow.
+	restart(ctx context.Context, p *types.Participant) error
 	// stop pauses or shuts down the machine and retains its data. Both stop and remove are idempotent.
 	stop(ctx context.Context, p *types.Participant) error
 	remove(ctx context.Context, p *types.Participant) error
@@ -85,6 +89,13 @@ func (b sandboxBackend) start(ctx context.Context, _ *types.Workshop, p *types.P
 	return true, err
 }
 
+func (sandboxBackend) ready(context.Context, *types.Participant) (bool, error) { return true, nil }
+
+func (b sandboxBackend) restart(ctx context.Context, p *types.Participant) error {
+	_, err := b.Pause(ctx, types.SandboxID(p.Machine), types.CheckpointFiles)
+	return err
+}
+
 func (b sandboxBackend) stop(ctx context.Context, p *types.Participant) error {
 	_, err := b.Pause(ctx, types.SandboxID(p.Machine), types.CheckpointMemory)
 	return unless(err, errdefs.ErrNotFound, errdefs.ErrConflict)
@@ -119,7 +130,7 @@ func vmRequest(w *types.Workshop) *vms.Request {
 }
 
 func (s vmBackend) create(ctx context.Context, w *types.Workshop, p *types.Participant) error {
-	first := types.FirstBoot{User: UserName}
+	first := types.FirstBoot{User: UserName, UserData: w.UserData}
 	password, err := vms.NewPassword(&first, true)
 	if err != nil {
 		return err
@@ -148,6 +159,24 @@ func (s vmBackend) start(ctx context.Context, _ *types.Workshop, p *types.Partic
 	}
 	_, err = s.Command(ctx, p.Machine, types.VMStart, 0)
 	return true, unless(err, errdefs.ErrConflict) // it is already starting
+}
+
+func (s vmBackend) ready(ctx context.Context, p *types.Participant) (bool, error) {
+	v, err := s.Get(ctx, p.Machine)
+	switch state := v.Status.State; {
+	case err != nil || state == types.VMStopping || state == types.VMStopped:
+		return false, err
+	case state != types.VMRunning:
+		return false, errdefs.Conflictf("VM %s is %s: %s", v.Name, state, v.Status.Reason)
+	case v.Readiness == types.VMNoAgent:
+		return false, errdefs.Conflictf("VM %s has no guest agent", v.Name)
+	}
+	return v.Readiness != types.VMBooting, nil // a node of version 0.2 reports none
+}
+
+func (s vmBackend) restart(ctx context.Context, p *types.Participant) error {
+	_, err := s.Command(ctx, p.Machine, types.VMRestart, stopGrace)
+	return err
 }
 
 func (s vmBackend) stop(ctx context.Context, p *types.Participant) error {

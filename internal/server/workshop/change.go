@@ -16,6 +16,7 @@ type Change struct {
 	Deadline     time.Time
 	Places       int
 	Instructions *string
+	Title        *string
 }
 
 // Update changes a workshop.
@@ -32,7 +33,7 @@ func (ws *Manager) Update(ctx context.Context, ref string, c Change) (types.Work
 	if err == nil && (c.Places < 0 || c.Places > maxSeats) {
 		err = errdefs.Invalidf("places %d: must be 1 to %d", c.Places, maxSeats)
 	}
-	if err == nil && (c.Places > 0 || c.Instructions != nil) {
+	if err == nil && (c.Places > 0 || c.Instructions != nil || c.Title != nil) {
 		err = ws.updateSeats(ctx, &w, func(w *types.Workshop) error { return c.apply(w) })
 	}
 	if err != nil || c.Deadline.IsZero() {
@@ -51,7 +52,10 @@ func (c *Change) apply(w *types.Workshop) error {
 	if c.Instructions != nil {
 		w.Instructions = *c.Instructions
 	}
-	return nil
+	if c.Title != nil {
+		w.Title = *c.Title
+	}
+	return checkTitle(w.Title)
 }
 
 // updateSeats changes a record and adjusts the quota reservation to the new number of seats.
@@ -83,8 +87,8 @@ type Invited struct {
 	Secret string
 }
 
-// Invite adds participants, and adds seats if there are too few. It skips those who already have a seat, matched by email address or else
-// by name, so an extended list can be submitted again. Errors: ErrNotFound, ErrInvalid, ErrExhausted if the seats exceed a quota.
+// Invite adds participants, and adds seats if there are too few. Each existing seat matches at most one entry, which is skipped,
+// so an extended list can be submitted again. Errors: ErrNotFound, ErrInvalid, ErrExhausted if the seats exceed a quota.
 func (ws *Manager) Invite(ctx context.Context, ref string, people []Person) ([]Invited, error) {
 	w, err := ws.Get(ctx, ref)
 	if err == nil {
@@ -96,11 +100,13 @@ func (ws *Manager) Invite(ctx context.Context, ref string, people []Person) ([]I
 	var made []Invited
 	err = ws.updateSeats(ctx, &w, func(w *types.Workshop) error {
 		made = nil
+		unmatched := slices.Clone(w.Participants)
 		for _, p := range people {
 			if p.Name == "" && p.Mail == "" {
 				return errdefs.Invalidf("each participant needs a name or an email address")
 			}
-			if slices.ContainsFunc(w.Participants, func(there types.Participant) bool { return p.is(&there) }) {
+			if i := slices.IndexFunc(unmatched, func(there types.Participant) bool { return p.is(&there) }); i >= 0 {
+				unmatched = slices.Delete(unmatched, i, i+1)
 				continue
 			}
 			token := addSeat(w, p, new(types.IssuerOf(ctx)))
@@ -117,7 +123,7 @@ func (ws *Manager) Invite(ctx context.Context, ref string, people []Person) ([]I
 
 func (p *Person) is(there *types.Participant) bool {
 	if p.Mail != "" && there.Mail != "" {
-		return strings.EqualFold(p.Mail, there.Mail)
+		return strings.EqualFold(p.Mail, there.Mail) && (p.Name == "" || there.Name == "" || strings.EqualFold(p.Name, there.Name)) // siblings may share an address
 	}
 	return p.Name != "" && strings.EqualFold(p.Name, there.Name)
 }

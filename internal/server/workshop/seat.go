@@ -42,32 +42,37 @@ func (ws *Manager) SeatOfToken(token string) (Seat, bool) {
 // IsSeatToken reports whether a token has the form of a seat's token.
 func IsSeatToken(token string) bool { return strings.HasPrefix(token, seatPrefix) }
 
+// Preview returns the workshop of a link, and for a seat's token also the participant. It changes nothing. Errors: ErrDenied.
+func (ws *Manager) Preview(id, token string) (Seat, error) {
+	if at, known := ws.SeatOfToken(token); known && at.ID == id {
+		return at, nil
+	}
+	for _, w := range ws.all() {
+		if w.ID == id && w.Link == hash(token) {
+			return Seat{Workshop: w}, nil
+		}
+	}
+	return Seat{}, errInvalidLink()
+}
+
 // Join returns the seat for a seat's token, or assigns a new seat for the shared link. It starts the seat's machine and returns the seat's
 // token.
 // Errors: ErrDenied for an invalid token, ErrConflict if the workshop is over or full, and those of creating a machine.
 func (ws *Manager) Join(ctx context.Context, ref, token, name string) (Seat, string, error) {
-	at, known := ws.SeatOfToken(token)
-	if !known {
-		all := ws.all()
-		i := slices.IndexFunc(all, func(w types.Workshop) bool { return w.ID == ref && w.Link != "" && w.Link == hash(token) })
-		if i < 0 {
-			return Seat{}, "", errInvalidLink()
-		}
-		at.Workshop = all[i]
+	at, err := ws.Preview(ref, token)
+	if err != nil {
+		return Seat{}, "", err
 	}
-	if at.ID != ref {
-		return Seat{}, "", errInvalidLink()
-	}
+	known := at.Participant.ID != ""
 	if !time.Now().Before(at.Deadline) {
 		return Seat{}, "", errdefs.Conflictf("workshop %s ended at %s; the instructor can extend it", at.Name, at.Deadline.Format(time.RFC3339))
 	}
 	if !known {
-		var err error
 		if at.Participant, token, err = ws.admit(ctx, &at.Workshop, name); err != nil {
 			return Seat{}, "", err
 		}
 	}
-	err := ws.ensureRunning(ctx, &at)
+	err = ws.ensureRunning(ctx, &at)
 	if err != nil && !known { // the caller never gets the new token
 		err = errors.Join(err, ws.releaseSeat(context.WithoutCancel(ctx), &at))
 	}
@@ -208,6 +213,24 @@ func (ws *Manager) Reset(ctx context.Context, workshop, participant string) (Sea
 	}
 	p, err := ws.withSeat(ctx, &w, participant, func(ctx context.Context) (types.Participant, error) { return ws.replace(ctx, w.ID, participant) })
 	return Seat{w, p}, err
+}
+
+// Restart restarts a seat's machine and retains its files. Errors: ErrNotFound, ErrConflict if the workshop is over.
+func (ws *Manager) Restart(ctx context.Context, at Seat) (Seat, error) {
+	if !time.Now().Before(at.Deadline) {
+		return Seat{}, errdefs.Conflictf("workshop %s is over: extend it first", at.Name)
+	}
+	_, err := ws.withSeat(ctx, &at.Workshop, at.Participant.ID, func(ctx context.Context) (types.Participant, error) {
+		w, p, err := ws.find(ctx, at.ID, at.Participant.ID)
+		if err == nil {
+			err = ws.backend(&w).restart(ctx, &p)
+		}
+		if err == nil {
+			_, err = ws.backend(&w).start(ctx, &w, &p)
+		}
+		return p, err
+	})
+	return at, err
 }
 
 // withSeat calls do once no other operation on the seat is in flight.

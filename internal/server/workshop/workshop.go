@@ -20,12 +20,14 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
@@ -45,6 +47,9 @@ type Config struct {
 	Templates *templates.Manager
 	Control   *sandboxes.Manager
 	VMs       *vms.Manager
+	Guests    *guestio.Connector
+	// SpoolDir stores a file while it is handed out.
+	SpoolDir string
 }
 
 // Manager manages the workshops of all projects.
@@ -56,11 +61,14 @@ type Manager struct {
 	cfg     Config
 	seatOps flight.Group[string, types.Participant]
 	writing sync.Mutex // serializes record updates, so that many concurrent joins do not conflict in the store
+	// readers counts the file transfers of each machine. The machine's lock in transfers guards its entry.
+	readers   sync.Map
+	transfers *cluster.Locks
 }
 
 // New returns the workshop manager of a cluster, and reserves quota for the free seats.
 func New(cl *cluster.Cluster, cfg Config) *Manager {
-	ws := &Manager{cluster: cl, cfg: cfg}
+	ws := &Manager{cluster: cl, cfg: cfg, transfers: cluster.NewLocks()}
 	for _, w := range ws.all() {
 		_ = ws.reserve(&w) // the quota may have been lowered
 	}
@@ -79,6 +87,7 @@ const (
 	maxSeats        = 1000
 	maxInstructions = 64 << 10
 	maxPersonField  = 256
+	maxTitle        = 100
 	maxDuration     = 90 * 24 * time.Hour
 	// DefaultGrace is how long machines are retained after the deadline.
 	DefaultGrace = 24 * time.Hour
@@ -86,7 +95,9 @@ const (
 
 // Request describes a workshop to create.
 type Request struct {
-	Name string
+	Name, Title string
+	// UserData is the cloud-init user data of each VM.
+	UserData string
 	// Template selects sandboxes and Image selects VMs. If both are empty, the template is "base".
 	Template, Image string
 	// Size is the size of each VM. Zero fields get the VM defaults.
@@ -139,6 +150,7 @@ func (ws *Manager) Create(ctx context.Context, req *Request) (Created, error) {
 	}
 	m := Created{Workshop: types.Workshop{
 		ID: types.NewWorkshopID(), Name: req.Name, Project: types.ScopeOf(ctx).Project(), Template: req.Template, Image: req.Image, Places: cmp.Or(req.Places, len(req.People)),
+		Title: req.Title, UserData: req.UserData,
 		Size: req.Size, Egress: req.Egress, Deadline: req.Deadline.UTC(), Grace: req.Grace, Instructions: req.Instructions, CreatedAt: time.Now().UTC(), CreatedBy: req.By, Owner: types.UserOf(ctx),
 	}}
 	if _, err := ws.cluster.Ceilings.Of(m.Project).Admit(req.Egress, false); err != nil {
@@ -169,8 +181,25 @@ func (ws *Manager) Create(ctx context.Context, req *Request) (Created, error) {
 	return m, nil
 }
 
-func (r *Request) check(now time.Time) error {
+// Fits returns how many of the requested seats the nodes could run now, and the size of one. It reads only the source, the size and the seats
+// from req. Errors: ErrInvalid, ErrNotFound.
+func (ws *Manager) Fits(ctx context.Context, req *Request) (int, types.Resources, error) {
+	w := &types.Workshop{Template: req.Template, Image: req.Image, Size: req.Size}
+	if err := cmp.Or(req.checkSeats(), ws.measure(ctx, w)); err != nil {
+		return 0, w.Size, err
+	}
+	if w.Image != "" {
+		n, err := ws.cfg.VMs.Fits(ctx, vmRequest(w))
+		return int(min(n, int64(req.Places))), w.Size, err
+	}
+	s, err := ws.cfg.Control.ExplainSchedule(ctx, sandboxes.ScheduleQuery{Template: w.Template})
+	return int(min(s.Fits, int64(req.Places))), w.Size, err
+}
+
+func (r *Request) checkSeats() error {
 	switch {
+	case r.Image == "" && r.UserData != "":
+		return errdefs.Invalidf("user data applies only to VMs")
 	case r.Template != "" && r.Image != "":
 		return errdefs.Invalidf("specify either a template (for sandboxes) or an image (for VMs), not both")
 	case r.Image == "" && r.Size != types.Resources{}:
@@ -182,7 +211,23 @@ func (r *Request) check(now time.Time) error {
 	case r.Grace < 0 || r.Grace > maxDuration:
 		return errdefs.Invalidf("grace %v: must be 0 to %v", r.Grace, maxDuration)
 	}
-	return errors.Join(types.CheckWorkshopName(r.Name), checkInstructions(r.Instructions), checkDeadline(r.Deadline, now), checkPeople(r.People))
+	return nil
+}
+
+func (r *Request) check(now time.Time) error {
+	first := types.FirstBoot{User: UserName, UserData: r.UserData}
+	if err := cmp.Or(r.checkSeats(), first.Check()); err != nil {
+		return err
+	}
+	return errors.Join(types.CheckWorkshopName(r.Name), checkTitle(r.Title), checkInstructions(r.Instructions), checkDeadline(r.Deadline, now),
+		checkPeople(r.People), vms.CheckUserData(r.UserData))
+}
+
+func checkTitle(title string) error {
+	if utf8.RuneCountInString(title) > maxTitle || strings.ContainsFunc(title, unicode.IsControl) {
+		return errdefs.Invalidf("title %.40q: must be one line of at most %d characters", title, maxTitle)
+	}
+	return nil
 }
 
 func checkPeople(people []Person) error {

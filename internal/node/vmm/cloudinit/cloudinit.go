@@ -98,7 +98,7 @@ func contents(m *Identity, first *types.FirstBoot) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, hook := mark+string(config), hookMark+bootHook(first.User)
+	own, hook := mark+string(config), hookMark+bootHook(m.ID, first.User)
 	out := map[string][]byte{"meta-data": meta, "network-config": net, "user-data": []byte(own), "vendor-data": []byte(hook)}
 	if first.UserData == "" {
 		return out, nil

@@ -44,9 +44,9 @@ func userOf(first *types.FirstBoot) user {
 //
 // On a system without bash or sudo, such as Alpine, it also schedules a script that adapts the user once cloud-init has created it.
 // cloud-config has no conditions, and cloud-init before 23.3 warns about the key "doas".
-func bootHook(name string) string {
+func bootHook(id types.VMID, name string) string {
 	const shebang = "#!/bin/sh\n"
-	return shebang + strings.NewReplacer("USER", name, "SCRIPTS", "/var/lib/cloud/scripts/per-instance").Replace(`if [ ! -x /bin/bash ] || ! command -v sudo >/dev/null; then
+	return shebang + resetScript(id) + strings.NewReplacer("USER", name, "SCRIPTS", "/var/lib/cloud/scripts/per-instance").Replace(`if [ ! -x /bin/bash ] || ! command -v sudo >/dev/null; then
 	mkdir -p SCRIPTS
 	cat > SCRIPTS/cloister-user <<'END'
 #!/bin/sh

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -19,6 +20,20 @@ func (s *Service) export(w http.ResponseWriter, r *http.Request) error {
 	err := s.vms.Export(r.Context(), types.VMID(r.PathValue("id")), vmm.ExportOptions{Leave: r.URL.Query().Has("leave"), Running: r.URL.Query().Has("running")}, func() io.Writer { begun = true; return w })
 	if err != nil && begun {
 		panic(http.ErrAbortHandler) // so that the client does not mistake the partial stream for a complete one
+	}
+	return err
+}
+
+// disk sends a VM's disk as a standalone qcow2 file.
+func (s *Service) disk(w http.ResponseWriter, r *http.Request) error {
+	begun := false
+	err := s.vms.Flatten(r.Context(), types.VMID(r.PathValue("id")), func(f *os.File) error {
+		begun = true
+		_, err := io.Copy(w, f)
+		return err
+	})
+	if err != nil && begun {
+		panic(http.ErrAbortHandler) // as in export
 	}
 	return err
 }

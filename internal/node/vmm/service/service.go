@@ -32,7 +32,7 @@ func New(ms *vmm.Manager, load func() *agentv1.Load) *Service { return &Service{
 func toWire(m *vmm.Info) *vmv1.Machine {
 	w := wire.VMToWire(&m.VM)
 	w.Moving, w.AgentToken, w.CpuRecorded = m.Moving, m.AgentToken, m.CPURecorded
-	w.Status = wire.VMStatusToWire(m.Status)
+	w.Status, w.Readiness = wire.VMStatusToWire(m.Status), string(m.Readiness)
 	for _, a := range m.Addresses {
 		w.Addresses = append(w.Addresses, a.String())
 	}
@@ -116,7 +116,7 @@ func (s *Service) Follow(ctx context.Context, req *vmv1.FollowRequest) (*vmv1.Fo
 	defer cancel()
 	s.vms.Follow(wait, req.GetRevision())
 	all, revision := s.vms.List()
-	out := &vmv1.FollowResponse{Revision: revision, MovesRunning: true, MovesLive: true, KeepsCpu: true}
+	out := &vmv1.FollowResponse{Revision: revision, MovesRunning: true, MovesLive: true, KeepsCpu: true, MemoryLimitBytes: s.vms.MemoryLimit()}
 	for i := range all {
 		out.Machines = append(out.Machines, toWire(&all[i]))
 	}
@@ -147,6 +147,7 @@ func (s *Service) Files(may func(context.Context) bool) http.Handler {
 	serve("POST /vms/{id}/console", s.console)
 	serve("POST /vms/{id}/screen", s.screen)
 	serve("POST /vms/{id}/export", s.export)
+	serve("POST /vms/{id}/disk", s.disk)
 	serve("POST /vms/{id}/import", s.receive)
 	serve("POST /vms/{id}/depart", s.depart)
 	serve("POST /vms/{id}/arrive", s.arrive)

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
+	"github.com/cloister-dev/cloister/internal/server/utilization"
 )
 
 // slaveHandler presents nodes as the slaves of a master.
@@ -105,6 +106,13 @@ type pendingSlave struct {
 	Status      string    `json:"status"`
 	JoinCommand string    `json:"join_command"`
 	ExpiresAt   time.Time `json:"expires_at"`
+	Note        string    `json:"note"`
+}
+
+const pendingNote = "The server does not connect to hostname or port, and does not store api_key. Run join_command on the host; GET /slaves lists it after that."
+
+func rejectHeartbeat(http.ResponseWriter, *http.Request) error {
+	return errdefs.Unsupportedf("nodes send heartbeats over their own connection; POST /slaves returns the command that makes a host a node")
 }
 
 var nameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
@@ -137,7 +145,7 @@ func (h *slaveHandler) add(w http.ResponseWriter, r *http.Request) error {
 	if name != "" {
 		command += " --node-name " + name
 	}
-	return httpio.JSON(w, http.StatusCreated, pendingSlave{Name: name, Status: "Offline", JoinCommand: command, ExpiresAt: t.ExpiresAt})
+	return httpio.JSON(w, http.StatusCreated, pendingSlave{Name: name, Status: "Offline", JoinCommand: command, ExpiresAt: t.ExpiresAt, Note: pendingNote})
 }
 
 // hostInfo presents the whole cluster as a single host.
@@ -150,7 +158,7 @@ func (h *slaveHandler) hostInfo(w http.ResponseWriter, r *http.Request) error {
 	for i := range all {
 		total, used = total.Add(hostResources(&all[i])), used.Add(all[i].Allocated)
 	}
-	held := sizeOf(used)
+	held, measured := sizeOf(used), utilization.Sum(time.Now(), all...).Used
 	return httpio.JSON(w, http.StatusOK, struct {
 		Hostname string `json:"hostname"`
 		Slaves   int    `json:"slaves"`
@@ -158,5 +166,9 @@ func (h *slaveHandler) hostInfo(w http.ResponseWriter, r *http.Request) error {
 		UsedCPU    int64 `json:"used_cpu"`
 		UsedMemory int64 `json:"used_mem"`
 		UsedDisk   int64 `json:"used_disk"`
-	}{r.Host, len(all), sizeOf(total), held.CPU, held.Memory, held.Disk})
+		// The fields above are allocations. These are the hosts' measured use, in the same units.
+		RealCPU    float64 `json:"real_cpu"`
+		RealMemory int64   `json:"real_mem"`
+		RealDisk   int64   `json:"real_disk"`
+	}{r.Host, len(all), sizeOf(total), held.CPU, held.Memory, held.Disk, float64(measured.MilliCPU) / perCPU, measured.MemoryBytes / perMB, measured.DiskBytes / perGB})
 }

@@ -84,6 +84,14 @@ func (h *vmHandler) create(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusCreated, out)
 }
 
+func (h *vmHandler) list(w http.ResponseWriter, r *http.Request) error {
+	out := []vmWire{}
+	for _, v := range h.vms.List(r.Context()) {
+		out = append(out, vmToWire(&v))
+	}
+	return httpio.JSON(w, http.StatusOK, out)
+}
+
 func (h *vmHandler) get(w http.ResponseWriter, r *http.Request) error {
 	return writeVM(w)(h.vms.Get(r.Context(), r.PathValue("id")))
 }

@@ -58,7 +58,7 @@ type Flags uint16
 const (
 	// ReadOnly marks a POST that changes nothing. Like a GET, it is not audited and skips the authorization hook.
 	ReadOnly Flags = 1 << iota
-	// Interactive marks a GET that opens a connection for input. It is audited and authorized like a write.
+	// Interactive marks a GET that opens a connection for input, or exports data in bulk. It is audited and authorized like a write.
 	Interactive
 	// Streams marks a write whose body can take arbitrarily long. Like a GET, it is canceled when the caller loses access.
 	Streams

@@ -86,6 +86,10 @@ Caller:
   second_factor: Whether the user has enabled a second factor.
   expires_at: When the session or key expires.
 
+CatalogImage:
+  _: A cloud image that can be imported by name.
+  checksums: URL of the publisher's list of checksums.
+
 Certificate:
   _: The certificate of the CA, the server or a member.
   role: {enum: [authority, server, node, proxy]}
@@ -112,6 +116,9 @@ ChangeExposure:
 ChangePassword:
   _: The current and the new password.
   new: {minLength: 12}
+
+CheckWorkshopCapacity:
+  _: The source, size and seats of a planned workshop, as in CreateWorkshop.
 
 ClusterMember:
   _: A host that has joined.
@@ -145,6 +152,9 @@ CreateDiskImage:
   file: The name under which the file was uploaded with PUT /v1/files/{hash}.
   url: A URL that the server downloads the file from, instead of an upload.
   debian: A Debian suite, such as bookworm, that the server builds the image from, instead of a file.
+  vm: Name or ID of a stopped VM whose disk is copied.
+  catalog: A name from GET /v1/image-catalog.
+  checksums: URL of a list of SHA-256 or SHA-512 checksums, against which url is verified.
 
 CreateKey:
   _: A request to create an API key. Without a role and without grants, the role is admin.
@@ -252,10 +262,14 @@ CreateVM:
     description: "How to choose the node. spread picks the least loaded one. sticky keeps VMs with the same cloister.dev/sticky-key, or else of the same project, together. Default: the scheduler's strategy."
     enum: [spread, binpack, round_robin, sticky]
   egress: The outbound rules. The default is internet access.
+  firmware: bios, uefi, or uefi-secure for Secure Boot.
+  devices: virtio, or compatible for devices that Windows has drivers for.
+  tpm: Whether the VM has a TPM 2.0.
+  isos: Names of up to two images in the CD drives.
 
 CreateVMCredential:
   _: A request to create a VM credential.
-  name: "Name of its holder: 1 to 63 letters, digits, '.', '_', '@' and '-'."
+  name: "Name of its holder: 1 to 63 characters without a slash."
   ttl_seconds: "Lifetime. Default: one day."
 
 CreateVMSnapshot:
@@ -292,6 +306,8 @@ CreateWorkshop:
   instructions: Markdown, at most 64 KiB.
   people: Restricts the workshop to these participants. If empty, anyone with the link can join.
   egress: The outbound rules of each sandbox or VM.
+  title: Free text that participants see instead of the name.
+  user_data: cloud-init user data for each VM.
 
 CreatedKey:
   _: A new API key. The secret is only returned once.
@@ -307,6 +323,7 @@ CreatedVMCredential:
   _: A new VM credential. The secret is only returned once.
   secret: Send it like an API key, or use it as the SSH user name.
   ssh_address: HOST:PORT of the SSH gateway. Absent if there is none.
+  link: Opens the VM's console in a browser. It contains the secret.
 
 CreatedWebhook:
   _: A new webhook. The secret signs its deliveries and is only returned once.
@@ -350,6 +367,8 @@ DiskImage:
   bytes: File size.
   disk_bytes: Minimum disk size of a VM.
   created_by: ID of the key that created it. Absent for root on the server.
+  kind: iso for a CD, or hybrid-iso for a CD that also boots as a disk. Absent for a disk.
+  firmware: Default firmware of its VMs.
 
 Drain:
   _: The progress of a drain.
@@ -450,6 +469,10 @@ ForkSandbox:
 GuestSettings:
   _: The defaults of every process in a sandbox.
 
+HandOutResult:
+  _: The outcome of a hand-out for one participant.
+  error: Absent if the participant received the file.
+
 Invitation:
   _: A link for joining a workshop.
   id: Participant ID. Absent for the shared link.
@@ -547,6 +570,9 @@ Node:
   disk_pressure: Set if the node rejects new sandboxes for lack of disk space. Gives the reason.
   clock_ahead_seconds: How far the node's clock is ahead of the server's; negative if it is behind. Absent if the skew is harmless.
   address: The address at which other members reach the node. Absent if it is only reachable over its connection to the server.
+  vms: Number of VMs whose disks are on the node.
+  vm_memory_bytes: Memory of the VMs that are on.
+  vm_memory_limit_bytes: Limit for vm_memory_bytes. Absent if only capacity applies.
 
 Outdated:
   _: The sandboxes, templates and snapshots that depend on the sentry of an older gVisor version.
@@ -587,6 +613,9 @@ PlanTemplate:
 PlannedArchive:
   _: A gzipped tar archive to upload with PUT /v1/files/{hash}.
   step: Index of the COPY step that uses it.
+
+PreviewWorkshop:
+  _: The token of a workshop link.
 
 ProbedNode:
   _: The result of probing a storage class on a node.
@@ -693,6 +722,10 @@ ResumeSandbox:
 RollbackSandbox:
   _: The target of a rollback.
   snapshot: ID or name of one of the sandbox's own snapshots.
+
+RosterReport:
+  _: A parsed list of participants.
+  notes: The encoding, the used and the ignored columns, and each row that was skipped or merged.
 
 RotateAuthority:
   _: Options for a CA rotation.
@@ -811,6 +844,10 @@ SetTimeout:
   _: A new timeout for a sandbox.
   timeout_seconds: Seconds from now; 0 expires it immediately, and -1 removes the timeout.
   extend_only: Never shorten the timeout.
+
+SetVMPassword:
+  _: A new password for a VM's user.
+  password: By default, the server generates one.
 
 SignIn:
   _: A user's credentials.
@@ -993,6 +1030,9 @@ User:
   grants: Grants by project, such as create:sandboxes. A user who has only grants in a project is a guest there.
   provider: The user signs in through the single sign-on provider and needs no password.
 
+UtilizationSample:
+  _: The physical capacity and the measured use of hosts at one time.
+
 VM:
   _: A VM with its own disk and operating system.
   name: Unique within the project.
@@ -1014,6 +1054,13 @@ VM:
   snapshots: Disk snapshots, oldest first.
   created_by: ID of the key that created it. Absent for root on the server.
   egress: Its outbound rules.
+  firmware: bios, uefi, or uefi-secure for Secure Boot.
+  devices: virtio, or compatible for devices that Windows has drivers for.
+  tpm: Whether the VM has a TPM 2.0.
+  isos: Names of up to two images in the CD drives.
+  readiness: While the VM runs, booting, ready once its guest agent responds, or no_agent. Nodes of version 0.2 do not report it.
+  protected: Blocks deletion and rollback.
+  keyboard: Keyboard layout of its image, if known.
 
 VMAction:
   _: Options for a VM action.
@@ -1025,6 +1072,9 @@ VMCredential:
   created_at: When it was created.
   expires_at: When it expires and its connections close.
   created_by: ID of the key that created it. Absent for root on the server.
+
+VMLogin:
+  _: An account in a VM.
 
 VMSnapshot:
   _: A snapshot of a VM's disk.
@@ -1077,6 +1127,11 @@ Workshop:
   participants: Absent in lists of workshops.
   created_by: ID of the key that created it. Absent for root on the server.
   egress: The outbound rules of each sandbox or VM.
+  title: Free text that participants see instead of the name.
+
+WorkshopCapacity:
+  _: How many seats the nodes could run now.
+  fits: At most the requested number of seats.
 
 WorkshopPlace:
   _: A participant's seat.
@@ -1088,6 +1143,9 @@ WorkshopPlace:
   password: The VM's console password.
   instructions: Markdown.
   token: The participant's token. Send it like an API key. Only in the response to a join without a cookie.
+
+WorkshopPreview:
+  _: What the holder of a link sees before joining.
 
 WorkshopScreen:
   _: The terminal that a participant last typed in.

@@ -43,7 +43,7 @@ func guestRoutes(s *server.Server) []httpio.Route {
 			Responses: httpio.WebSocket(), Errors: []int{400, 404, 409, 503},
 		},
 		{
-			Method: "GET", Path: "/v1/sandboxes/{id}/ports", Handle: h.listPorts, Permission: rbac.UseProject,
+			Method: "GET", Path: "/v1/sandboxes/{id}/ports", Handle: h.listPorts, Permission: rbac.UseProject, Flags: httpio.ParticipantGuest,
 			ID: "listPorts", Summary: "List the listening TCP ports of a running sandbox, in ascending order.",
 			Description: "The request neither resumes the sandbox nor counts as activity.",
 			Params:      []httpio.Param{sandboxParam},

@@ -2,6 +2,7 @@ package v1
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -10,15 +11,20 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/utilization"
+	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
 // nodeHandler serves nodes.
 type nodeHandler struct {
-	nodes *nodes.Manager
+	nodes   *nodes.Manager
+	vms     *vms.Manager
+	history *utilization.History
 }
 
 func nodeRoutes(s *server.Server) []httpio.Route {
-	h := &nodeHandler{nodes: s.Nodes}
+	h := &nodeHandler{nodes: s.Nodes, vms: s.VMs, history: s.Utilization}
 	nodeParam := httpio.PathParam("id", "Node ID or name.")
 	return httpio.Group("Nodes", []httpio.Route{
 		{
@@ -31,6 +37,13 @@ func nodeRoutes(s *server.Server) []httpio.Route {
 			ID: "getNode", Summary: "Get a node.",
 			Params:    []httpio.Param{nodeParam},
 			Responses: httpio.OK[client.Node](), Errors: []int{404},
+		},
+		{
+			Method: "GET", Path: "/v1/utilization", Handle: h.getUtilization, Permission: rbac.ViewCluster,
+			ID: "getUtilization", Summary: "Get the last hour of physical CPU, memory and disk use, oldest first.",
+			Description: "The history starts again when the server restarts or the leader changes.",
+			Params:      []httpio.Param{httpio.QueryParam[string]("node", "Node ID or name. Default: the sum of all nodes that are not down.")},
+			Responses:   httpio.OK[[]client.UtilizationSample](), Errors: []int{404},
 		},
 		{
 			Method: "PATCH", Path: "/v1/nodes/{id}", Handle: h.update, Permission: rbac.OperateCluster,
@@ -60,7 +73,22 @@ func (h *nodeHandler) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, each(all, nodeToWire))
+	hosts := h.vms.Hosts()
+	return httpio.JSON(w, http.StatusOK, each(all, func(n cluster.Node) client.Node { return nodeToWire(n, hosts) }))
+}
+
+func (h *nodeHandler) getUtilization(w http.ResponseWriter, r *http.Request) error {
+	q, err := httpio.Query(r)
+	var n cluster.Node
+	if err == nil && q.Get("node") != "" {
+		n, err = h.nodes.GetNode(r.Context(), q.Get("node"))
+	}
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, each(h.history.Of(n.ID, time.Now()), func(s utilization.Sample) client.UtilizationSample {
+		return client.UtilizationSample{Time: s.Time, Total: resourcesToWire(s.Total), Used: resourcesToWire(s.Used)}
+	}))
 }
 
 func (h *nodeHandler) get(w http.ResponseWriter, r *http.Request) error {
@@ -68,7 +96,7 @@ func (h *nodeHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, nodeToWire(n))
+	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
 }
 
 func (h *nodeHandler) update(w http.ResponseWriter, r *http.Request) error {
@@ -83,7 +111,7 @@ func (h *nodeHandler) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, nodeToWire(n))
+	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
 }
 
 func (h *nodeHandler) remove(w http.ResponseWriter, r *http.Request) error {
@@ -116,7 +144,7 @@ func (h *nodeHandler) drain(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, nodeToWire(n))
+	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
 }
 
 func drainToWire(p *cluster.DrainProgress) *client.Drain {
@@ -141,7 +169,8 @@ func taintToWire(t types.Taint) client.Taint {
 	return client.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)}
 }
 
-func nodeToWire(n cluster.Node) client.Node {
+func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
+	host := hosts.ByNode[n.ID]
 	w := client.Node{
 		ID: string(n.ID), Name: n.Name, State: string(n.State), Version: n.Version, Architecture: n.Architecture,
 		Kernel: n.Kernel, Engines: n.Engines, Labels: n.Labels, Capacity: resourcesToWire(n.Capacity),
@@ -151,6 +180,7 @@ func nodeToWire(n cluster.Node) client.Node {
 		Taints: each(n.Settings.Taints, taintToWire), UsedCPU: n.UsedCPU, UsedMemory: n.UsedMemory, UsedDisk: n.UsedDisk,
 		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(),
 		Address: n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
+		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit,
 	}
 	if w.Engines == nil {
 		w.Engines = []string{}

@@ -75,6 +75,13 @@ func vmRoutes(s *server.Server) []httpio.Route {
 			Request: httpio.JSONBody[client.DuplicateVMRequest](), Responses: httpio.Created[client.VM](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "GET", Path: "/v1/vms/{id}/export", Handle: h.export, Permission: rbac.UseProject, Flags: httpio.Interactive,
+			ID: "exportVM", Summary: "Download the disk of a stopped VM as a qcow2 file.",
+			Description: "The file includes the base image, but no snapshots.",
+			Params:      []httpio.Param{vmParam},
+			Responses:   httpio.Raw("application/octet-stream"), Errors: []int{404, 409, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/vms/{id}/move", Handle: h.move, Permission: rbac.OperateCluster,
 			ID: "moveVM", Summary: "Move a VM to another node.",
 			Description: "The disk moves with it, and so does the memory of a running VM.",
@@ -83,13 +90,13 @@ func vmRoutes(s *server.Server) []httpio.Route {
 		},
 		{
 			Method: "POST", Path: "/v1/vms/{id}/snapshots", Handle: h.snapshot, Permission: rbac.UseProject,
-			ID: "snapshotVM", Summary: "Create a disk snapshot of a stopped VM.",
+			ID: "snapshotVM", Summary: "Create a disk snapshot of a running or stopped VM.",
 			Params:  []httpio.Param{vmParam},
 			Request: httpio.JSONBody[client.CreateVMSnapshotRequest](), Responses: httpio.OK[client.VM](), Errors: []int{400, 404, 409, 503},
 		},
 		{
 			Method: "DELETE", Path: "/v1/vms/{id}/snapshots/{name}", Handle: h.removeSnapshot, Permission: rbac.UseProject,
-			ID: "removeVMSnapshot", Summary: "Delete a snapshot of a stopped VM.",
+			ID: "removeVMSnapshot", Summary: "Delete a snapshot of a VM.",
 			Params:    []httpio.Param{vmParam, vmSnapshotParam},
 			Responses: httpio.OK[client.VM](), Errors: []int{400, 404, 409, 503},
 		},
@@ -117,7 +124,7 @@ func (h *vmHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	first := types.FirstBoot{User: cmp.Or(body.User, defaultVMUser), SSHKeys: body.SSHKeys, UserData: body.UserData}
-	password, err := vms.NewPassword(&first, !body.NoPassword)
+	password, err := vms.NewPassword(&first, !body.NoPassword && body.Image != "") // an installer sets its own
 	if err != nil {
 		return err
 	}
@@ -126,8 +133,8 @@ func (h *vmHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	v, err := h.vms.Create(r.Context(), &vms.Request{
-		First: first,
-		Name:  body.Name, Image: body.Image, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, Node: body.Node, AutoStart: body.AutoStart,
+		First: first, ISOs: body.ISOs, Hardware: types.VMHardware{Firmware: types.Firmware(body.Firmware), Devices: types.DeviceProfile(body.Devices), TPM: body.TPM},
+		Name: body.Name, Image: body.Image, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, Node: body.Node, AutoStart: body.AutoStart,
 		Off: body.Off, Placement: body.Placement, Metadata: body.Metadata, By: httpio.CallerOf(r).Key(),
 		Ports: types.Ports{Closed: body.ClosedPorts}, Egress: rules,
 	})
@@ -161,6 +168,7 @@ func (h *vmHandler) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	return writeVM(w)(h.vms.Update(r.Context(), r.PathValue("id"), vms.Change{
 		Name: body.Name, AutoStart: body.AutoStart, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, ClosedPorts: body.ClosedPorts,
+		Protected: body.Protected, ISOs: body.ISOs,
 	}))
 }
 
@@ -223,6 +231,19 @@ func (h *vmHandler) duplicate(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusCreated, vmToWire(v))
 }
 
+func (h *vmHandler) export(w http.ResponseWriter, r *http.Request) error {
+	disk, err := h.vms.Disk(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	content, err := disk.Open(r.Context())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = content.Close() }() // only read
+	return sendFile(w, r, disk.VM.Name+".qcow2", content)
+}
+
 func (h *vmHandler) move(w http.ResponseWriter, r *http.Request) error {
 	var body client.MoveVMRequest
 	if err := httpio.Read(w, r, &body); err != nil {
@@ -261,6 +282,9 @@ func vmToWire(v vms.VM) client.VM {
 		ID: string(v.ID), Name: v.Name, Project: v.Project.String(), State: string(v.Status.State), Reason: v.Status.Reason, NodeID: string(v.Node), Accel: v.Accel,
 		Image: v.ImageName, CPUs: v.CPUs, MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, CreatedAt: v.CreatedAt, CreatedBy: v.CreatedBy,
 		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User, Addresses: v.Addresses, Egress: listsToWire(v.Egress),
+		Readiness: string(v.Readiness), Protected: v.Protected, Owner: v.Owner, Network: v.Member.Network, NetworkAddress: v.Member.Address, Keyboard: v.Keyboard,
+		Firmware: string(cmp.Or(v.Hardware.Firmware, types.FirmwareBIOS)), Devices: string(cmp.Or(v.Hardware.Devices, types.DevicesVirtio)), TPM: v.Hardware.TPM,
+		ISOs: each(v.Hardware.Discs, func(d types.Disc) string { return d.Name }),
 	}
 	for _, s := range v.Snapshots {
 		out.Snapshots = append(out.Snapshots, client.VMSnapshot(s))

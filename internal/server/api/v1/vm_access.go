@@ -14,16 +14,18 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
 // vmAccessHandler serves VMs' consoles, screens and ports, and the credentials for them.
 type vmAccessHandler struct {
-	vms *vms.Manager
+	vms       *vms.Manager
+	sandboxes *sandboxes.Manager
 }
 
 func vmAccessRoutes(s *server.Server) []httpio.Route {
-	h := &vmAccessHandler{vms: s.VMs}
+	h := &vmAccessHandler{vms: s.VMs, sandboxes: s.Sandboxes}
 	vmParam := httpio.PathParam("id", "VM name or ID.")
 	ticketParam := httpio.QueryParam[string]("ticket", "A ticket from POST /v1/vms/{id}/tickets, instead of an API key.")
 	return httpio.Group("VM access", []httpio.Route{

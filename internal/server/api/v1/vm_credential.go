@@ -2,6 +2,7 @@ package v1
 
 import (
 	"net/http"
+	"strings"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -35,7 +36,8 @@ func (h *vmAccessHandler) createCredential(w http.ResponseWriter, r *http.Reques
 		return err
 	}
 	httpio.SetCreated(r, c.Name)
-	return httpio.JSON(w, http.StatusCreated, client.CreatedVMCredential{VMCredential: credentialToWire(c), Secret: secret, SSHAddress: h.vms.SSHAddress()})
+	link := strings.TrimSuffix(h.sandboxes.About().APIURL, "/") + "/console/shared-vm#" + secret // browsers do not send the fragment
+	return httpio.JSON(w, http.StatusCreated, client.CreatedVMCredential{VMCredential: credentialToWire(c), Secret: secret, SSHAddress: h.vms.SSHAddress(), Link: link})
 }
 
 func (h *vmAccessHandler) revokeCredential(w http.ResponseWriter, r *http.Request) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -29,6 +30,7 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 	workshopParam := httpio.PathParam("id", "Workshop name or ID.")
 	participantParam := httpio.PathParam("participant", "Participant ID.")
 	workshopIDParam := httpio.PathParam("id", "Workshop ID.")
+	collectedParam := httpio.QueryParam[string]("path", "File or directory. Default: the home directory.")
 	return httpio.Group("Workshops", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/workshops", Handle: h.list, Permission: rbac.ViewProject,
@@ -64,6 +66,31 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			ID: "readRoster", Summary: "Parse a list of participants that was saved from a spreadsheet.",
 			Description: "Nothing is created.",
 			Request:     httpio.RawBody(), Responses: httpio.OK[[]client.RosterEntry](), Errors: []int{400},
+		},
+		{
+			Method: "POST", Path: "/v1/workshops/roster/report", Handle: h.reportRoster, Permission: rbac.UseProject, Flags: httpio.ReadOnly,
+			ID: "reportRoster", Summary: "Parse a CSV or .xlsx list of participants, and report how it was read.",
+			Params:  []httpio.Param{httpio.QueryParam[string]("encoding", "Encoding of a text file that is not Unicode. Default: windows-1252.")},
+			Request: httpio.RawBody(), Responses: httpio.OK[client.RosterReport](), Errors: []int{400},
+		},
+		{
+			Method: "POST", Path: "/v1/workshops/capacity", Handle: h.capacity, Permission: rbac.UseProject, Flags: httpio.ReadOnly,
+			ID: "checkWorkshopCapacity", Summary: "Check how many seats of a planned workshop the nodes could run now.",
+			Request: httpio.JSONBody[client.WorkshopCapacityRequest](), Responses: httpio.OK[client.WorkshopCapacity](), Errors: []int{400, 404, 501},
+		},
+		{
+			Method: "PUT", Path: "/v1/workshops/{id}/work", Handle: h.handOut, Permission: rbac.UseProject, Flags: httpio.Streams,
+			AlsoRequires: rbac.Action{Verb: "use", Resource: "workshops"},
+			ID:           "handOutFile", Summary: "Write a file to the sandbox or VM of every participant who has joined.",
+			Params:  []httpio.Param{workshopParam, httpio.QueryParam[string]("path", "File path. A relative path starts at the home directory.").Require()},
+			Request: httpio.RawBody().OrEmpty(), Responses: httpio.OK[[]client.HandOutResult](), Errors: []int{400, 404},
+		},
+		{
+			Method: "GET", Path: "/v1/workshops/{id}/work", Handle: h.collect, Permission: rbac.UseProject, Flags: httpio.Interactive,
+			ID: "collectFiles", Summary: "Download a path from all participants as a zip archive with a folder for each.",
+			Description: "After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.",
+			Params:      []httpio.Param{workshopParam, collectedParam, httpio.QueryParam[string]("participant", "Collect only from this participant.")},
+			Responses:   httpio.Raw("application/octet-stream"), Errors: []int{400, 404},
 		},
 		{
 			Method: "GET", Path: "/v1/workshops/{id}/screens", Handle: h.screens, Permission: rbac.UseProject,
@@ -123,10 +150,28 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			Request: httpio.JSONBody[client.JoinWorkshopRequest](), Responses: httpio.OK[client.WorkshopSeat](), Errors: []int{400, 403, 409, 429, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/workshops/{id}/preview", Handle: h.preview, Permission: rbac.Public, Flags: httpio.BodyToken | httpio.ReadOnly,
+			ID: "previewWorkshop", Summary: "Get the title and deadline of a link's workshop without joining it.",
+			Params:  []httpio.Param{workshopIDParam},
+			Request: httpio.JSONBody[client.PreviewWorkshopRequest](), Responses: httpio.OK[client.WorkshopPreview](), Errors: []int{400, 403},
+		},
+		{
 			Method: "GET", Path: "/v1/workshops/{id}/place", Handle: h.getOwnSeat, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop,
 			ID: "getOwnPlace", Summary: "Get the calling participant's seat.",
 			Params:    []httpio.Param{workshopIDParam},
 			Responses: httpio.OK[client.WorkshopSeat](), Errors: []int{404},
+		},
+		{
+			Method: "GET", Path: "/v1/workshops/{id}/place/work", Handle: h.collectOwn, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop | httpio.Interactive,
+			ID: "collectOwnFiles", Summary: "Download the calling participant's files as a zip archive, also after the deadline.",
+			Params:    []httpio.Param{workshopIDParam, collectedParam},
+			Responses: httpio.Raw("application/octet-stream"), Errors: []int{400, 404},
+		},
+		{
+			Method: "POST", Path: "/v1/workshops/{id}/place/restart", Handle: h.restartOwnSeat, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop,
+			ID: "restartOwnPlace", Summary: "Restart the calling participant's sandbox or VM, retaining its files.",
+			Params:    []httpio.Param{workshopIDParam},
+			Responses: httpio.OK[client.WorkshopSeat](), Errors: []int{404, 409, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/workshops/{id}/place/reset", Handle: h.resetOwnSeat, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop,
@@ -162,6 +207,7 @@ func (h *workshopHandler) create(w http.ResponseWriter, r *http.Request) error {
 	made, err := h.workshops.Create(r.Context(), &workshop.Request{
 		Name: body.Name, Template: body.Template, Image: body.Image, Size: types.Resources{MilliCPU: int64(body.CPUs) * 1000, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes}, Places: body.Places, Deadline: body.Deadline, Grace: grace, Instructions: body.Instructions,
 		People: each(body.People, func(p client.RosterEntry) workshop.Person { return workshop.Person(p) }), By: httpio.CallerOf(r).Key(), Egress: rules,
+		Title: body.Title, UserData: body.UserData,
 	})
 	if err != nil {
 		return err
@@ -177,6 +223,21 @@ func (h *workshopHandler) create(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusCreated, out)
 }
 
+func (h *workshopHandler) capacity(w http.ResponseWriter, r *http.Request) error {
+	var body client.WorkshopCapacityRequest
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	fits, size, err := h.workshops.Fits(r.Context(), &workshop.Request{
+		Template: body.Template, Image: body.Image, Places: body.Places,
+		Size: types.Resources{MilliCPU: int64(body.CPUs) * 1000, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes},
+	})
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, client.WorkshopCapacity{Fits: fits, Places: body.Places, Resources: resourcesToWire(size)})
+}
+
 func (h *workshopHandler) get(w http.ResponseWriter, r *http.Request) error {
 	return h.write(w, r)(h.workshops.Get(r.Context(), r.PathValue("id")))
 }
@@ -187,7 +248,7 @@ func (h *workshopHandler) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if body == (client.UpdateWorkshopRequest{}) {
-		return errdefs.Invalidf("nothing to change: specify deadline, places or instructions")
+		return errdefs.Invalidf("nothing to change: specify title, deadline, places or instructions")
 	}
 	return h.write(w, r)(h.workshops.Update(r.Context(), r.PathValue("id"), workshop.Change(body)))
 }
@@ -229,6 +290,9 @@ func (h *workshopHandler) join(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	at, token, err := h.workshops.Join(r.Context(), id, body.Token, body.Name)
+	if own, has := h.workshops.SeatOfToken(body.Token); has && body.Cookie && own.ID == id && !time.Now().Before(own.Deadline) {
+		at, token, err = own, body.Token, nil // the browser needs the cookie to download the participant's files
+	}
 	if err != nil {
 		return err
 	}
@@ -253,6 +317,26 @@ func (h *workshopHandler) resetOwnSeat(w http.ResponseWriter, r *http.Request) e
 		return err
 	}
 	return h.writeSeat(w, r)(h.workshops.Reset(r.Context(), at.ID, at.Participant.ID))
+}
+
+func (h *workshopHandler) restartOwnSeat(w http.ResponseWriter, r *http.Request) error {
+	at, err := h.callerSeat(r)
+	if err != nil {
+		return err
+	}
+	return h.writeSeat(w, r)(h.workshops.Restart(r.Context(), at))
+}
+
+func (h *workshopHandler) preview(w http.ResponseWriter, r *http.Request) error {
+	var body client.PreviewWorkshopRequest
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	at, err := h.workshops.Preview(r.PathValue("id"), body.Token)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, client.WorkshopPreview{Title: cmp.Or(at.Title, at.Name), Deadline: at.Deadline})
 }
 
 // callerSeat returns the calling participant's seat.
@@ -281,6 +365,7 @@ func (h *workshopHandler) seatToWire(ctx context.Context, at *workshop.Seat) cli
 	out := client.WorkshopSeat{
 		WorkshopID: at.ID, Workshop: at.Name, Name: cmp.Or(at.Participant.Name, at.Participant.Mail), Kind: "sandbox", Machine: at.Participant.Machine, State: h.workshops.State(ctx, &at.Workshop, &at.Participant),
 		Password: at.Participant.Password, Deadline: at.Deadline, DeleteAt: at.Deadline.Add(at.Grace), Instructions: at.Instructions,
+		Title: at.Title, ProxyURL: h.sandboxes.About().ProxyURL, Domain: h.sandboxes.About().Domain,
 	}
 	if at.Image != "" {
 		out.Kind, out.User = "vm", workshop.UserName
@@ -298,6 +383,7 @@ func workshopToWire(w types.Workshop) client.Workshop {
 	return client.Workshop{
 		ID: w.ID, Name: w.Name, Project: w.Project.String(), Template: w.Template, Image: w.Image, Places: w.Places, Taken: len(w.Participants), Joined: joined, Deadline: w.Deadline,
 		DeleteAt: w.Deadline.Add(w.Grace), Stopped: w.Stopped, Open: w.Link != "", Instructions: w.Instructions, Egress: listsToWire(w.Egress), CreatedAt: w.CreatedAt, CreatedBy: w.CreatedBy,
+		Title: w.Title, Owner: w.Owner,
 	}
 }
 

@@ -15,17 +15,33 @@ import (
 // maxRoster limits the size of a participant list, in bytes.
 const maxRoster = 4 << 20
 
-// readRoster parses a participant list, so that the console can preview it.
-func (*workshopHandler) readRoster(w http.ResponseWriter, r *http.Request) error {
+func parseRoster(w http.ResponseWriter, r *http.Request) (client.RosterReport, error) {
 	raw, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRoster))
 	if err != nil {
-		return errdefs.Invalidf("read roster: %v; the limit is %d MiB", err, maxRoster>>20)
+		return client.RosterReport{}, errdefs.Invalidf("read roster: %v; the limit is %d MiB", err, maxRoster>>20)
 	}
-	people, err := roster.Participants(raw)
+	people, report, err := roster.Participants(raw, r.URL.Query().Get("encoding"))
 	if err != nil {
-		return errdefs.Invalidf("%v", err)
+		return client.RosterReport{}, errdefs.Invalidf("%v", err)
 	}
-	return httpio.JSON(w, http.StatusOK, each(people, func(p roster.Person) client.RosterEntry { return client.RosterEntry{Name: p.Name, Mail: p.Mail} }))
+	entries := each(people, func(p roster.Person) client.RosterEntry { return client.RosterEntry{Name: p.Name, Mail: p.Mail} })
+	return client.RosterReport{People: entries, Notes: report.Notes, EncodingAssumed: report.EncodingAssumed}, nil
+}
+
+func (*workshopHandler) readRoster(w http.ResponseWriter, r *http.Request) error {
+	report, err := parseRoster(w, r)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, report.People)
+}
+
+func (*workshopHandler) reportRoster(w http.ResponseWriter, r *http.Request) error {
+	report, err := parseRoster(w, r)
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, report)
 }
 
 func (h *workshopHandler) invite(w http.ResponseWriter, r *http.Request) error {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/vms/catalog"
 )
 
 const (
@@ -171,15 +173,69 @@ func (im *Manager) Run(ctx context.Context) {
 
 // fetch starts an import from a URL.
 func (im *Manager) fetch(ctx context.Context, out *types.DiskImage, req *Request) (Image, error) {
-	u, err := url.Parse(req.URL)
+	file, err := im.newRemote(req.URL, req.Anywhere)
+	if err != nil {
+		return Image{}, err
+	}
+	write := func(ctx context.Context, j *job, to io.Writer) error { return im.get(ctx, j, file, to) }
+	if req.Checksums != "" {
+		sums, err := im.newRemote(req.Checksums, req.Anywhere)
+		if err != nil {
+			return Image{}, err
+		}
+		write = func(ctx context.Context, j *job, to io.Writer) error { return im.getVerified(ctx, j, file, sums, to) }
+	}
+	return im.startJob(ctx, out, func(ctx context.Context, j *job) error { return im.importStream(ctx, j, write) })
+}
+
+// remote is a URL with the rules for connecting to it.
+type remote struct {
+	url   *url.URL
+	rules safedial.Rules
+}
+
+func (im *Manager) newRemote(text string, anywhere bool) (remote, error) {
+	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return Image{}, errdefs.Invalidf("URL %.200q: must start with https:// or http://", req.URL)
+		return remote{}, errdefs.Invalidf("URL %.200q: must start with https:// or http://", text)
 	}
-	rules := im.cfg.Outbound
-	if req.Anywhere {
-		rules = safedial.Rules{Allowed: []string{u.Host, u.Hostname()}}
+	if anywhere {
+		return remote{u, safedial.Rules{Allowed: []string{u.Host, u.Hostname()}}}, nil
 	}
-	return im.startJob(ctx, out, func(ctx context.Context, j *job) error { return im.fetchNow(ctx, j, u, rules) })
+	return remote{u, im.cfg.Outbound}, nil
+}
+
+// get is download with the URL in its error, without credentials or query.
+func (im *Manager) get(ctx context.Context, j *job, from remote, to io.Writer) error {
+	if err := im.download(ctx, j, from.url, from.rules, to); err != nil {
+		return fmt.Errorf("fetch %s://%s%s: %w", from.url.Scheme, from.url.Host, from.url.Path, err)
+	}
+	return nil
+}
+
+// maxChecksums limits a list of checksums, in bytes.
+const maxChecksums = 1 << 20
+
+// getVerified is get for a file that must match its entry in a list of checksums.
+func (im *Manager) getVerified(ctx context.Context, j *job, file, sums remote, to io.Writer) error {
+	var list strings.Builder
+	limit := progressFunc(func(n int) error {
+		if list.Len()+n > maxChecksums {
+			return errdefs.Invalidf("the list of checksums is larger than %s", types.FormatBytes(maxChecksums))
+		}
+		return nil
+	})
+	if err := im.get(ctx, &job{}, sums, io.MultiWriter(limit, &list)); err != nil {
+		return err
+	}
+	verifier, err := catalog.NewVerifier(list.String(), filepath.Base(file.url.Path))
+	if err != nil {
+		return err
+	}
+	if err := im.get(ctx, j, file, io.MultiWriter(to, verifier)); err != nil {
+		return err
+	}
+	return verifier.Check()
 }
 
 // startJob runs an import in the background, and returns its initial state.
@@ -205,7 +261,8 @@ func (im *Manager) startJob(ctx context.Context, out *types.DiskImage, do func(c
 	return shown, nil
 }
 
-func (im *Manager) fetchNow(ctx context.Context, j *job, u *url.URL, rules safedial.Rules) error {
+// importStream creates an image from the bytes that write produces.
+func (im *Manager) importStream(ctx context.Context, j *job, write func(context.Context, *job, io.Writer) error) error {
 	f, err := os.CreateTemp(im.cfg.Dir, workPrefix)
 	if err != nil {
 		return err
@@ -214,8 +271,8 @@ func (im *Manager) fetchNow(ctx context.Context, j *job, u *url.URL, rules safed
 	space := im.newScratch(ctx)
 	defer space.release()
 	to := io.MultiWriter(progressFunc(func(n int) error { return space.take(int64(n)) }), f)
-	if err := errors.Join(im.download(ctx, j, u, rules, to), f.Close()); err != nil {
-		return fmt.Errorf("fetch %s://%s%s: %w", u.Scheme, u.Host, u.Path, err)
+	if err := errors.Join(write(ctx, j, to), f.Close()); err != nil {
+		return err
 	}
 	out := j.image
 	return im.importFile(ctx, &out, f.Name(), space)

@@ -100,12 +100,14 @@ func (im *Manager) recount() {
 		next[file{i.Project, i.Digest}] = i.Bytes
 	}
 	for _, v := range im.cfg.Records.VMs() {
-		f := file{v.Project, v.Image}
-		if next[f] > 0 {
-			continue
-		}
-		if info, err := os.Stat(im.path(v.Image)); err == nil && info.Mode().IsRegular() {
-			next[f] = info.Size()
+		for _, digest := range v.Images() {
+			f := file{v.Project, digest}
+			if next[f] > 0 {
+				continue
+			}
+			if info, err := os.Stat(im.path(digest)); err == nil && info.Mode().IsRegular() {
+				next[f] = info.Size()
+			}
 		}
 	}
 	for f, size := range next {

@@ -3,6 +3,7 @@ package vmimages
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -42,7 +43,9 @@ func TestImportStopsWhenSpaceRunsOut(t *testing.T) {
 	} {
 		im.cluster = newCluster()
 		limit(im.cluster)
-		errs := map[string]error{"download": im.fetchNow(t.Context(), &job{}, u, safedial.Rules{Allowed: []string{u.Host}})}
+		errs := map[string]error{"download": im.importStream(t.Context(), &job{}, func(ctx context.Context, j *job, to io.Writer) error {
+			return im.get(ctx, j, remote{u, safedial.Rules{Allowed: []string{u.Host}}}, to)
+		})}
 		for _, path := range []string{packed, vmdk} {
 			errs[filepath.Base(path)] = im.importFile(t.Context(), &types.DiskImage{}, path, im.newScratch(t.Context()))
 		}

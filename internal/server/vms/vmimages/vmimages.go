@@ -5,6 +5,7 @@
 package vmimages
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -28,6 +29,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
+	"github.com/cloister-dev/cloister/internal/server/vms/catalog"
 )
 
 // Records stores image records. Methods that return no error read memory only.
@@ -65,6 +67,7 @@ type Config struct {
 	// Outbound restricts the URLs that callers other than cluster administrators may import from.
 	Outbound safedial.Rules
 	Convert  Convert
+	ReadHead ReadHead
 	// Debian is nil if this server cannot build images from packages.
 	Debian Debian
 	// Replicate is nil on a single server.
@@ -121,6 +124,11 @@ type Request struct {
 	Family, Version string
 	// Exactly one source must be set: File is the client's name for an upload, URL a download, and Debian a suite to build from.
 	File, URL, Debian string
+	// Catalog, the name of a cloud image, and Disk are further sources.
+	Catalog string
+	Disk    *Disk
+	// Checksums is the URL of a list against which URL is verified, or empty.
+	Checksums string
 	// By is the ID of the caller's key, or empty for root.
 	By string
 	// Anywhere allows a URL on this host or in a private network. It is for cluster administrators.
@@ -148,8 +156,8 @@ func (im *Manager) Create(ctx context.Context, req Request) (Image, error) {
 	if len(req.Version) > maxVersion || strings.ContainsFunc(req.Version, unicode.IsControl) {
 		return Image{}, errdefs.Invalidf("version %.140q: must be at most %d characters, for example 12.8", req.Version, maxVersion)
 	}
-	if from := slices.DeleteFunc([]string{req.File, req.URL, req.Debian}, func(s string) bool { return s == "" }); len(from) != 1 {
-		return Image{}, errdefs.Invalidf("image %s: expected exactly one of an uploaded file, a URL or a Debian suite, got %d", req.Name, len(from))
+	if err := req.resolveSource(); err != nil {
+		return Image{}, err
 	}
 	out := types.DiskImage{Name: req.Name, Family: req.Family, Version: req.Version, Project: types.ScopeOf(ctx).Project(), CreatedAt: time.Now().UTC(), CreatedBy: req.By}
 	if _, taken := im.cfg.Records.DiskImageNamed(out.Project, req.Name); taken {
@@ -164,7 +172,10 @@ func (im *Manager) Create(ctx context.Context, req Request) (Image, error) {
 	switch {
 	case req.URL != "":
 		return im.fetch(ctx, &out, &req)
+	case req.Disk != nil:
+		return im.save(ctx, &out, req.Disk)
 	case req.Debian != "":
+		out.Keyboard = "us"
 		return im.build(ctx, &out, req.Debian)
 	}
 	path, release, err := im.cfg.Uploads.HoldUpload(ctx, req.File)
@@ -178,6 +189,25 @@ func (im *Manager) Create(ctx context.Context, req Request) (Image, error) {
 	return Image{DiskImage: out, State: Ready}, nil
 }
 
+// resolveSource checks that the request has one source, and looks up the URLs of a catalog image.
+func (r *Request) resolveSource() error {
+	sources := len(slices.DeleteFunc([]string{r.File, r.URL, r.Debian, r.Catalog}, func(s string) bool { return s == "" }))
+	if r.Disk != nil {
+		sources++
+	}
+	switch {
+	case sources != 1:
+		return errdefs.Invalidf("image %s: expected exactly one of an uploaded file, a URL, a Debian suite, a catalog name or a VM, got %d", r.Name, sources)
+	case r.Checksums != "" && r.URL == "":
+		return errdefs.Invalidf("image %s: checksums apply only to a URL", r.Name)
+	case r.Catalog == "":
+		return nil
+	}
+	e, err := catalog.Find(r.Catalog)
+	r.URL, r.Checksums = e.URL, e.Checksums
+	return err
+}
+
 // importFile creates an image from a file, which it leaves in place. It releases space.
 func (im *Manager) importFile(ctx context.Context, out *types.DiskImage, path string, space *scratch) error {
 	defer space.release()
@@ -185,6 +215,9 @@ func (im *Manager) importFile(ctx context.Context, out *types.DiskImage, path st
 	defer drop()
 	if err == nil {
 		err = describe(ctx, plain, out)
+	}
+	if err == nil {
+		im.detectBoot(ctx, plain, out)
 	}
 	if err == nil && im.cfg.Replicate != nil {
 		var release func()
@@ -266,18 +299,21 @@ func (im *Manager) link(from, digest string) error {
 	return durable.SyncDir(im.cfg.Dir)
 }
 
-// DeleteIfUnused deletes an image file unless an image or a VM still uses it.
-func (im *Manager) DeleteIfUnused(digest string) error {
+// DeleteIfUnused deletes image files unless an image or a VM still uses them.
+func (im *Manager) DeleteIfUnused(digests ...string) (err error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.recount()
-	return im.drop(digest)
+	for _, digest := range digests {
+		err = errors.Join(err, im.drop(digest))
+	}
+	return err
 }
 
 // drop requires mu.
 func (im *Manager) drop(digest string) error {
 	needed := slices.ContainsFunc(im.cfg.Records.DiskImages(), func(o types.DiskImage) bool { return o.Digest == digest }) ||
-		slices.ContainsFunc(im.cfg.Records.VMs(), func(v types.VM) bool { return v.Image == digest })
+		slices.ContainsFunc(im.cfg.Records.VMs(), func(v types.VM) bool { return slices.Contains(v.Images(), digest) })
 	if needed {
 		return nil
 	}
@@ -288,7 +324,10 @@ func (im *Manager) drop(digest string) error {
 }
 
 // Open opens the file of an image. Errors: ErrNotFound.
-func (im *Manager) Open(digest string) (*os.File, error) {
+func (im *Manager) Open(digest string) (io.ReadCloser, error) {
+	if digest == types.BlankImage {
+		return io.NopCloser(bytes.NewReader(make([]byte, types.BlankImageBytes))), nil
+	}
 	f, err := os.Open(im.path(digest))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, errdefs.NotFoundf("the file of image %s is missing on the server; upload the image again", digest)

@@ -1,10 +1,11 @@
 package roster
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 
 	"golang.org/x/text/runes"
@@ -16,62 +17,60 @@ import (
 type column int
 
 const (
-	name column = iota
+	ignored column = iota
+	name
 	account
 	first
+	middle
 	last
 	address
 	role
 	project
 )
 
-// columns maps each column to its zero-based index.
-type columns map[column]int
-
-// titles are the recognized column titles, without accents, spaces and punctuation.
+// titles maps the keys of recognized column titles to their meaning.
 //
-//nolint:gochecknoglobals // a table, never written
-var titles = map[string]column{
-	"name": name, "user": account, "username": account, "login": account, "account": account, "fullname": name, "student": name, "person": name,
-	"benutzer": account, "benutzername": account, "nutzer": name, "nutzername": account, "anmeldename": account, "kennung": account, "konto": account, "vollername": name,
-	"firstname": first, "givenname": first, "forename": first, "vorname": first, "rufname": first,
-	"lastname": last, "surname": last, "familyname": last, "nachname": last, "familienname": last, "zuname": last,
-	"mail": address, "email": address, "mailaddress": address, "emailaddress": address, "emailadresse": address, "mailadresse": address,
-	"role": role, "rolle": role, "recht": role, "rechte": role,
-	"project": project, "projekt": project, "course": project, "kurs": project,
-}
-
-var nonAlphanumeric = regexp.MustCompile(`[^a-z0-9]+`)
-
-// columnsOf parses a header row. Without one, the columns are name, mail, role and project, in that order.
-func columnsOf(cells []string) (columns, bool) {
-	out, titled := titlesIn(cells)
-	if !titled {
-		out = columns{name: 0, address: 1, role: 2, project: 3}
-	}
-	return out, titled
-}
-
-// titlesIn finds the cells that are column titles, and reports whether there are any.
-func titlesIn(cells []string) (columns, bool) {
-	out := make(columns)
-	for i, c := range cells {
-		what, known := titles[nonAlphanumeric.ReplaceAllString(plain(c), "")]
-		if _, twice := out[what]; known && !twice {
-			out[what] = i
+//nolint:gochecknoglobals,misspell // a table in several languages, never written
+var titles = sync.OnceValue(func() map[string]column {
+	out := make(map[string]column)
+	for c, words := range map[column]string{
+		name: "name fullname displayname student person participant attendee nutzer vollername teilnehmer teilnehmerin schüler nom nomcomplet " +
+			"nombre nombrecompleto nome nomecompleto naam namn navn imięinazwisko фио 姓名 氏名 名前 이름 성명 الاسم نام",
+		account: "user username login account benutzer benutzername nutzername anmeldename kennung konto",
+		first:   "first firstname givenname forename vorname vornamen rufname prénom prénoms nombres voornaam förnamn fornavn etunimi imię jméno имя 名",
+		middle:  "middlename middleinitial zweitname namenszusatz tussenvoegsel segundonombre отчество",
+		last: "last lastname surname familyname nachname familienname zuname nomdefamille apellido apellidos primerapellido segundoapellido " +
+			"cognome sobrenome achternaam efternamn etternavn efternavn sukunimi nazwisko příjmení soyad soyadı фамилия 姓 نامخانوادگی",
+		address: "mail email mailaddress emailaddress emailadresse mailadresse courriel correo correoelectrónico epost",
+		role:    "role rolle recht rechte",
+		project: "project projekt course kurs",
+	} {
+		for word := range strings.FieldsSeq(words) {
+			out[titleKey(word)] = c
 		}
 	}
-	return out, len(out) > 0
-}
+	return out
+})
 
-// check rejects a list that has no column for a name or an email address.
-func (o columns) check(titled bool) error {
-	for _, c := range []column{name, account, first, last, address} {
-		if _, there := o[c]; there || !titled {
-			return nil
+var (
+	nonLetters = regexp.MustCompile(`[^\pL\pN]+`)
+	// qualifier is the first word of a title such as "Student name".
+	qualifier = regexp.MustCompile(`^(your|students?|participants?|attendee)`)
+)
+
+// titleKey removes case, accents, spaces and punctuation.
+func titleKey(title string) string { return nonLetters.ReplaceAllString(plain(title), "") }
+
+// titlesIn returns the meaning of the cells that are column titles, by index.
+func titlesIn(cells []string) map[int]column {
+	out := make(map[int]column)
+	for i, c := range cells[:min(len(cells), maxColumns)] {
+		key := titleKey(c)
+		if what := cmp.Or(titles()[key], titles()[qualifier.ReplaceAllString(key, "")]); what != ignored {
+			out[i] = what
 		}
 	}
-	return errors.New("no column contains names: expected a header row with name, mail, role or project, or Name, E-Mail, Rolle or Projekt")
+	return out
 }
 
 // letters transliterates the letters for which removing the accent is not enough.

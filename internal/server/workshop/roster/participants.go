@@ -5,34 +5,33 @@ import (
 	"strings"
 )
 
-// Participants parses a list of workshop participants, who need no accounts. Names may use any script and need not be unique. Rows with the
-// same email address are merged. Name is empty if a row has only an address.
-func Participants(raw []byte) ([]Person, error) {
-	order, rows, err := table(raw)
+// Participants parses a list of workshop participants, who need no accounts. Names may use any script and need not be unique. Rows are
+// merged only if both the name and the email address are equal. Name is empty if a row has only an address. encoding is as for Read.
+func Participants(raw []byte, encoding string) ([]Person, Report, error) {
+	var report Report
+	order, rows, err := table(raw, encoding, &report)
 	if err != nil {
-		return nil, err
+		return nil, report, err
 	}
+	for i, c := range order.columns {
+		if c == role || c == project {
+			order.columns[i] = ignored
+		}
+	}
+	order.describe(rows, &report)
 	var errs rowErrors
-	out, seen := make([]Person, 0, len(rows)), make(map[string]bool)
+	out, lines := make([]Person, 0, len(rows)), make(map[string]int)
 	for _, r := range rows {
-		p, err := order.participant(r)
-		if err != nil {
+		p, err := order.identity(r)
+		p.Name, p.Was = cmp.Or(p.Full, order.text(r, name), p.Was), ""
+		switch key := strings.ToLower(p.Name + "\n" + p.Mail); {
+		case err != nil:
 			errs.add(r.line, err)
-			continue
-		}
-		if mail := strings.ToLower(p.Mail); mail == "" || !seen[mail] {
-			seen[mail] = true
-			out = append(out, p)
+		case p.Mail != "" && lines[key] > 0:
+			report.merged(r.line, lines[key])
+		default:
+			lines[key], out = r.line, append(out, p)
 		}
 	}
-	return out, errs.join()
-}
-
-func (o columns) participant(r row) (Person, error) {
-	p, err := o.identity(r)
-	if err != nil {
-		return p, err
-	}
-	p.Name, p.Was = cmp.Or(p.Full, p.Was), ""
-	return p, nil
+	return out, report, errs.join()
 }

@@ -1,5 +1,5 @@
-// Package roster parses lists of users as spreadsheets export them. It detects the separator, the encoding and an optional header row in
-// English or German.
+// Package roster parses lists of users from CSV files and Excel workbooks. It detects the separator, the encoding and an optional header
+// row, and reports everything that it assumes or leaves out.
 //
 // It validates only the file and never contacts a server.
 package roster
@@ -13,11 +13,6 @@ import (
 	"net/mail"
 	"slices"
 	"strings"
-	"unicode/utf8"
-
-	"golang.org/x/text/encoding/charmap"
-
-	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // Person is one row of a list. Role and Project are empty if the row does not specify them.
@@ -37,64 +32,39 @@ type Person struct {
 const MaxPeople = 10_000
 
 // Read parses a list and derives a user name for each row. The error lists up to maxErrors invalid rows.
-func Read(raw []byte) ([]Person, error) {
-	order, rows, err := table(raw)
+// encoding applies to text that is not Unicode, and defaults to windows-1252.
+func Read(raw []byte, encoding string) ([]Person, Report, error) {
+	var report Report
+	order, rows, err := table(raw, encoding, &report)
 	if err != nil {
-		return nil, err
+		return nil, report, err
 	}
-	return order.people(rows)
+	order.describe(rows, &report)
+	people, err := order.people(rows, &report)
+	return people, report, err
 }
 
 // table returns the column layout and the data rows.
-func table(raw []byte) (columns, []row, error) {
-	text, err := decode(raw)
-	if err != nil {
-		return nil, nil, err
-	}
-	rows, err := split(text)
+func table(raw []byte, encoding string, report *Report) (*layout, []row, error) {
+	rows, err := readRows(raw, encoding, report)
 	if err != nil {
 		return nil, nil, err
 	}
 	if len(rows) == 0 {
 		return nil, nil, errors.New("the list is empty")
 	}
-	rows = withoutCaption(rows)
-	order, titled := columnsOf(rows[0].cells)
-	if titled {
-		rows = rows[1:]
-	}
-	if err := order.check(titled); err != nil {
-		return nil, nil, err
+	var header []string
+	if at := findHeader(rows); at >= 0 {
+		for _, r := range rows[:at] {
+			report.addf("Line %d precedes the header and was skipped: %.80s", r.line, strings.TrimSpace(strings.Join(r.cells, " ")))
+		}
+		header, rows = rows[at].cells, rows[at+1:]
 	}
 	if len(rows) == 0 || len(rows) > MaxPeople {
 		return nil, nil, fmt.Errorf("the list has %d entries: expected 1 to %d", len(rows), MaxPeople)
 	}
-	return order, rows, nil
-}
-
-// maxCaption limits the lines above the header row, such as the name of a course.
-const maxCaption = 5
-
-// withoutCaption drops the lines above the header row. A header row has at least two known titles, so "Kurs; Informatik" is not one.
-func withoutCaption(rows []row) []row {
-	for i, r := range rows[:min(len(rows), maxCaption+1)] {
-		if order, _ := titlesIn(r.cells); len(order) > 1 {
-			return rows[i:]
-		}
-	}
-	return rows
-}
-
-// decode converts the file to UTF-8. It falls back to Windows-1252, the default of spreadsheets on Windows.
-func decode(raw []byte) (string, error) {
-	text, err := textfile.Decode(raw)
-	if err != nil {
-		return "", err
-	}
-	if !utf8.Valid(text) {
-		text, err = charmap.Windows1252.NewDecoder().Bytes(text)
-	}
-	return string(text), err
+	order, err := newLayout(header, rows)
+	return order, rows, err
 }
 
 // row is a non-empty row.
@@ -121,11 +91,8 @@ func split(text string) ([]row, error) {
 			return nil, err
 		}
 		line, _ := r.FieldPos(0)
-		for i, c := range cells {
-			cells[i] = strings.Join(strings.Fields(strings.TrimPrefix(c, "'")), " ") // spreadsheets mark text cells with a leading apostrophe
-		}
-		if line > skipped && slices.ContainsFunc(cells, func(c string) bool { return c != "" }) {
-			out = append(out, row{line, cells})
+		if line > skipped {
+			out = appendRow(out, line, cells)
 		}
 	}
 }
@@ -181,13 +148,14 @@ func (w *rowErrors) join() error {
 }
 
 // people converts the rows. Any invalid row is an error for the whole list.
-func (o columns) people(rows []row) ([]Person, error) {
+func (o *layout) people(rows []row, report *Report) ([]Person, error) {
 	var errs rowErrors
 	out, at := make([]Person, 0, len(rows)), make(map[string]int) // index in out, by name
 	for _, r := range rows {
 		p, err := o.person(r)
 		if first, taken := at[p.Name]; err == nil && taken {
 			if err = out[first].merge(&p); err == nil {
+				report.merged(p.Row, out[first].Row)
 				continue
 			}
 		}
@@ -218,22 +186,22 @@ func (p *Person) merge(other *Person) error {
 }
 
 // identity reads a row's cells into a Person, without deriving a user name.
-func (o columns) identity(r row) (Person, error) {
-	cell := func(c column) string {
-		if at, there := o[c]; there && at < len(r.cells) {
-			return r.cells[at]
+func (o *layout) identity(r row) (Person, error) {
+	cell := func(c column) string { return o.text(r, c) }
+	p := Person{Row: r.line, Project: strings.ToLower(cell(project))}
+	full := cell(name)
+	if text := cell(address); len(o.columns) == 1 && o.header == nil && text != "" && !isMail(text) {
+		full = text // a typed list may mix "Ada" and "Ada <ada@example.org>"
+	} else if text != "" {
+		at, err := mail.ParseAddress(strings.TrimPrefix(text, "mailto:"))
+		if err != nil {
+			return Person{}, fmt.Errorf("email address %.80q: expected an address such as ada@example.org", text)
 		}
-		return ""
+		p.Mail, full = at.Address, cmp.Or(full, at.Name)
 	}
-	p := Person{Row: r.line, Mail: strings.TrimPrefix(cell(address), "mailto:"), Project: strings.ToLower(cell(project))}
-	if p.Mail != "" {
-		if at, err := mail.ParseAddress(p.Mail); err != nil || at.Address != p.Mail {
-			return Person{}, fmt.Errorf("email address %.80q: expected an address such as ada@example.org", p.Mail)
-		}
-	}
-	p.Full = strings.TrimSpace(cell(first) + " " + cell(last))
-	p.Was = cmp.Or(cell(account), cell(name), p.Full)
-	if called := cmp.Or(cell(name), cell(account)); p.Full == "" && !userForm.MatchString(strings.ToLower(called)) { // otherwise it is an account name
+	p.Full = joinName(full, cell(first), cell(middle), cell(last))
+	p.Was = cmp.Or(cell(account), p.Full, full)
+	if called := cmp.Or(full, cell(account)); p.Full == "" && !userForm.MatchString(strings.ToLower(called)) { // otherwise it is an account name
 		p.Full = inOrder(called)
 	}
 	if p.Was == "" && p.Mail == "" {
@@ -244,7 +212,7 @@ func (o columns) identity(r row) (Person, error) {
 }
 
 // person is identity with a user name and a validated role.
-func (o columns) person(r row) (Person, error) {
+func (o *layout) person(r row) (Person, error) {
 	p, err := o.identity(r)
 	if err != nil {
 		return Person{}, err
@@ -260,4 +228,21 @@ func (o columns) person(r row) (Person, error) {
 	}
 	p.Role, err = roleOf(p.Role)
 	return p, err
+}
+
+// joinName combines the parts of a name, or returns "" if there are none. The column "Name" may repeat the parts, or supply the missing one:
+// German and French lists use it for the last name, and Spanish ones for the first.
+func joinName(full, given, between, family string) string {
+	words := func(parts ...string) []string { return strings.Fields(strings.Join(parts, " ")) }
+	parts, whole := words(given, between, family), words(inOrder(full))
+	switch {
+	case len(parts) == 0:
+	case len(whole) > 1 && !slices.ContainsFunc(parts, func(w string) bool { return !slices.Contains(whole, w) }):
+		parts = whole
+	case given == "":
+		parts = words(full, between, family)
+	case family == "":
+		parts = words(given, between, full)
+	}
+	return strings.Join(parts, " ")
 }

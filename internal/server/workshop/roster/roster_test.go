@@ -30,7 +30,7 @@ func TestReadAcceptsAllFileFormats(t *testing.T) {
 		"quotes": strings.NewReplacer("Jürgen Groß", `"Jürgen Groß"`, "Name,", `"Name",`).Replace(plain), "composed letters": strings.ReplaceAll(plain, "ü", "u\u0308"),
 		"empty rows at the end": plain + ",,,\n,,,\n",
 	} {
-		got, err := Read([]byte(text))
+		got, _, err := Read([]byte(text), "")
 		if form == "composed letters" && len(got) > 0 {
 			got[0].Was, got[0].Full = want[0].Was, want[0].Full
 		}
@@ -47,7 +47,7 @@ func TestOtherColumns(t *testing.T) {
 		"Kurs Winter;;;;\n;;;;\nVorname;Nachname;E-Mail;;\nGrace;Hopper;;;\n": "grace.hopper", "Name;E-Mail\nGroß, Jürgen;\n": "juergen.gross", "Kurs: Winter\nName;E-Mail\nGrace;\n": "grace",
 		"Name\n\"Hopper, Grace\"\n": "grace.hopper", "Kurs;Informatik 1\nLehrerin;Frau Groß\nName;E-Mail\nGrace;\n": "grace", "Nachname;Vorname;Benutzer\nHopper;Grace;ghopper\n": "ghopper",
 	} {
-		if got, err := Read([]byte(text)); err != nil || len(got) != 1 || got[0].Name != want {
+		if got, _, err := Read([]byte(text), ""); err != nil || len(got) != 1 || got[0].Name != want {
 			t.Errorf("%q: %+v, %v", text, got, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestOtherColumns(t *testing.T) {
 
 // TestReadReportsEveryInvalidRow checks that the whole list is rejected, with the cause for every invalid row.
 func TestReadReportsEveryInvalidRow(t *testing.T) {
-	_, err := Read([]byte("name,mail,role\nAda King,,\n李,,\ngrace,nowhere,\nada king,,\neva,,king\n,,viewer\n"))
+	_, _, err := Read([]byte("name,mail,role\nAda King,,\n李,,\ngrace,nowhere,\nada king,,\neva,,king\n,,viewer\n"), "")
 	if err == nil {
 		t.Fatal("an invalid list was accepted")
 	}
@@ -65,7 +65,7 @@ func TestReadReportsEveryInvalidRow(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{"": "is empty", "name\n": "0 entries", "role,project\nviewer,x\n": "no column contains names", "name\n\"ada\n": "line 2", "a\x00b": "zero byte"} {
-		if _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := Read([]byte(text), ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v; want %s", text, err, want)
 		}
 	}
@@ -79,7 +79,7 @@ func TestDuplicateRows(t *testing.T) {
 		"name,mail,user\nAnna Schmidt,a@example.org,\nAnna Schmidt,b@example.org,anna.schmidt2\n": "2 people",
 		"name,project\nada,course\nada,lab\n":                                                     "a different role or project",
 	} {
-		people, err := Read([]byte(text))
+		people, _, err := Read([]byte(text), "")
 		switch {
 		case want == "2 people" && len(people) == 2 && people[1].Name == "anna.schmidt2" && err == nil:
 		case want == "" && len(people) == 1 && err == nil:
@@ -101,7 +101,7 @@ func TestParticipants(t *testing.T) {
 		"name,mail\nada,nowhere\n,\n": "line 2: email address",
 		"role,name\nStudent,ada\n":    "ada <>",
 	} {
-		people, err := Participants([]byte(text))
+		people, _, err := Participants([]byte(text), "")
 		got := make([]string, 0, len(people))
 		for _, p := range people {
 			got = append(got, strings.TrimSpace(p.Name+" <"+p.Mail+">"))
@@ -118,10 +118,10 @@ func FuzzRead(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		if people, err := Participants(raw); err == nil && len(people) == 0 {
+		if people, _, err := Participants(raw, ""); err == nil && len(people) == 0 {
 			t.Error("no participants and no error")
 		}
-		people, err := Read(raw)
+		people, _, err := Read(raw, "")
 		if err != nil {
 			return
 		}

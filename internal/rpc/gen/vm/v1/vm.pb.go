@@ -59,7 +59,11 @@ type Machine struct {
 	Network        string `protobuf:"bytes,30,opt,name=network,proto3" json:"network,omitempty"`
 	NetworkAddress string `protobuf:"bytes,31,opt,name=network_address,json=networkAddress,proto3" json:"network_address,omitempty"`
 	// Its outbound rules. Only for nodes that announce outbound rules.
-	Egress        *v1.EgressRules `protobuf:"bytes,32,opt,name=egress,proto3" json:"egress,omitempty"`
+	Egress *v1.EgressRules `protobuf:"bytes,32,opt,name=egress,proto3" json:"egress,omitempty"`
+	// Only for nodes with the label cloister.dev/vm-hardware.
+	Hardware *Hardware `protobuf:"bytes,33,opt,name=hardware,proto3" json:"hardware,omitempty"`
+	// booting, ready or no_agent while the VM runs. Only from nodes, and not from those of version 0.2 or earlier.
+	Readiness     string `protobuf:"bytes,34,opt,name=readiness,proto3" json:"readiness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -248,6 +252,143 @@ func (x *Machine) GetEgress() *v1.EgressRules {
 	return nil
 }
 
+func (x *Machine) GetHardware() *Hardware {
+	if x != nil {
+		return x.Hardware
+	}
+	return nil
+}
+
+func (x *Machine) GetReadiness() string {
+	if x != nil {
+		return x.Readiness
+	}
+	return ""
+}
+
+type Hardware struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// uefi or uefi-secure; empty for BIOS.
+	Firmware string `protobuf:"bytes,1,opt,name=firmware,proto3" json:"firmware,omitempty"`
+	// compatible; empty for virtio.
+	Devices       string  `protobuf:"bytes,2,opt,name=devices,proto3" json:"devices,omitempty"`
+	Tpm           bool    `protobuf:"varint,3,opt,name=tpm,proto3" json:"tpm,omitempty"`
+	Discs         []*Disc `protobuf:"bytes,4,rep,name=discs,proto3" json:"discs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hardware) Reset() {
+	*x = Hardware{}
+	mi := &file_vm_v1_vm_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hardware) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hardware) ProtoMessage() {}
+
+func (x *Hardware) ProtoReflect() protoreflect.Message {
+	mi := &file_vm_v1_vm_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hardware.ProtoReflect.Descriptor instead.
+func (*Hardware) Descriptor() ([]byte, []int) {
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Hardware) GetFirmware() string {
+	if x != nil {
+		return x.Firmware
+	}
+	return ""
+}
+
+func (x *Hardware) GetDevices() string {
+	if x != nil {
+		return x.Devices
+	}
+	return ""
+}
+
+func (x *Hardware) GetTpm() bool {
+	if x != nil {
+		return x.Tpm
+	}
+	return false
+}
+
+func (x *Hardware) GetDiscs() []*Disc {
+	if x != nil {
+		return x.Discs
+	}
+	return nil
+}
+
+// Disc is an ISO image in a CD drive.
+type Disc struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Disc) Reset() {
+	*x = Disc{}
+	mi := &file_vm_v1_vm_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Disc) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Disc) ProtoMessage() {}
+
+func (x *Disc) ProtoReflect() protoreflect.Message {
+	mi := &file_vm_v1_vm_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Disc.ProtoReflect.Descriptor instead.
+func (*Disc) Descriptor() ([]byte, []int) {
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Disc) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Disc) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
 type MachineSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -258,7 +399,7 @@ type MachineSnapshot struct {
 
 func (x *MachineSnapshot) Reset() {
 	*x = MachineSnapshot{}
-	mi := &file_vm_v1_vm_proto_msgTypes[1]
+	mi := &file_vm_v1_vm_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +411,7 @@ func (x *MachineSnapshot) String() string {
 func (*MachineSnapshot) ProtoMessage() {}
 
 func (x *MachineSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[1]
+	mi := &file_vm_v1_vm_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +424,7 @@ func (x *MachineSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineSnapshot.ProtoReflect.Descriptor instead.
 func (*MachineSnapshot) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{1}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *MachineSnapshot) GetName() string {
@@ -312,7 +453,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[2]
+	mi := &file_vm_v1_vm_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +465,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[2]
+	mi := &file_vm_v1_vm_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +478,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{2}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -370,7 +511,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[3]
+	mi := &file_vm_v1_vm_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -382,7 +523,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[3]
+	mi := &file_vm_v1_vm_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -395,7 +536,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{3}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SnapshotResponse) GetMachine() *Machine {
@@ -417,7 +558,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_vm_v1_vm_proto_msgTypes[4]
+	mi := &file_vm_v1_vm_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +570,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[4]
+	mi := &file_vm_v1_vm_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +583,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{4}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Status) GetState() string {
@@ -477,7 +618,7 @@ type PutMachineRequest struct {
 
 func (x *PutMachineRequest) Reset() {
 	*x = PutMachineRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[5]
+	mi := &file_vm_v1_vm_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +630,7 @@ func (x *PutMachineRequest) String() string {
 func (*PutMachineRequest) ProtoMessage() {}
 
 func (x *PutMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[5]
+	mi := &file_vm_v1_vm_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +643,7 @@ func (x *PutMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMachineRequest.ProtoReflect.Descriptor instead.
 func (*PutMachineRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{5}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PutMachineRequest) GetMachine() *Machine {
@@ -531,7 +672,7 @@ type FirstBoot struct {
 
 func (x *FirstBoot) Reset() {
 	*x = FirstBoot{}
-	mi := &file_vm_v1_vm_proto_msgTypes[6]
+	mi := &file_vm_v1_vm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +684,7 @@ func (x *FirstBoot) String() string {
 func (*FirstBoot) ProtoMessage() {}
 
 func (x *FirstBoot) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[6]
+	mi := &file_vm_v1_vm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +697,7 @@ func (x *FirstBoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstBoot.ProtoReflect.Descriptor instead.
 func (*FirstBoot) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{6}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FirstBoot) GetUser() string {
@@ -596,7 +737,7 @@ type PutMachineResponse struct {
 
 func (x *PutMachineResponse) Reset() {
 	*x = PutMachineResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[7]
+	mi := &file_vm_v1_vm_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +749,7 @@ func (x *PutMachineResponse) String() string {
 func (*PutMachineResponse) ProtoMessage() {}
 
 func (x *PutMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[7]
+	mi := &file_vm_v1_vm_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +762,7 @@ func (x *PutMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutMachineResponse.ProtoReflect.Descriptor instead.
 func (*PutMachineResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{7}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PutMachineResponse) GetMachine() *Machine {
@@ -640,7 +781,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[8]
+	mi := &file_vm_v1_vm_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +793,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[8]
+	mi := &file_vm_v1_vm_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +806,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{8}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveMachineRequest) GetId() string {
@@ -683,7 +824,7 @@ type RemoveMachineResponse struct {
 
 func (x *RemoveMachineResponse) Reset() {
 	*x = RemoveMachineResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[9]
+	mi := &file_vm_v1_vm_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -695,7 +836,7 @@ func (x *RemoveMachineResponse) String() string {
 func (*RemoveMachineResponse) ProtoMessage() {}
 
 func (x *RemoveMachineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[9]
+	mi := &file_vm_v1_vm_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -708,7 +849,7 @@ func (x *RemoveMachineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMachineResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{9}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{11}
 }
 
 type SettleRequest struct {
@@ -720,7 +861,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[10]
+	mi := &file_vm_v1_vm_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +873,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[10]
+	mi := &file_vm_v1_vm_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +886,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{10}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SettleRequest) GetId() string {
@@ -764,7 +905,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[11]
+	mi := &file_vm_v1_vm_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +917,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[11]
+	mi := &file_vm_v1_vm_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +930,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{11}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SettleResponse) GetMachine() *Machine {
@@ -812,7 +953,7 @@ type CommandRequest struct {
 
 func (x *CommandRequest) Reset() {
 	*x = CommandRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[12]
+	mi := &file_vm_v1_vm_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +965,7 @@ func (x *CommandRequest) String() string {
 func (*CommandRequest) ProtoMessage() {}
 
 func (x *CommandRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[12]
+	mi := &file_vm_v1_vm_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +978,7 @@ func (x *CommandRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandRequest.ProtoReflect.Descriptor instead.
 func (*CommandRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{12}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CommandRequest) GetId() string {
@@ -872,7 +1013,7 @@ type CommandResponse struct {
 
 func (x *CommandResponse) Reset() {
 	*x = CommandResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[13]
+	mi := &file_vm_v1_vm_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +1025,7 @@ func (x *CommandResponse) String() string {
 func (*CommandResponse) ProtoMessage() {}
 
 func (x *CommandResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[13]
+	mi := &file_vm_v1_vm_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1038,7 @@ func (x *CommandResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResponse.ProtoReflect.Descriptor instead.
 func (*CommandResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{13}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CommandResponse) GetMachine() *Machine {
@@ -924,7 +1065,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_vm_v1_vm_proto_msgTypes[14]
+	mi := &file_vm_v1_vm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1077,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[14]
+	mi := &file_vm_v1_vm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1090,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{14}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FollowRequest) GetRevision() int64 {
@@ -979,14 +1120,16 @@ type FollowResponse struct {
 	// VMs keep running while they move to or from the node. With an earlier version they are frozen for the whole move.
 	MovesLive bool `protobuf:"varint,6,opt,name=moves_live,json=movesLive,proto3" json:"moves_live,omitempty"`
 	// It gives an arriving VM exactly its recorded CPU features, or rejects it. Nodes of version 0.2 or earlier use their own.
-	KeepsCpu      bool `protobuf:"varint,7,opt,name=keeps_cpu,json=keepsCpu,proto3" json:"keeps_cpu,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeepsCpu bool `protobuf:"varint,7,opt,name=keeps_cpu,json=keepsCpu,proto3" json:"keeps_cpu,omitempty"`
+	// The limit for the memory of all running VMs. 0 means that only the limit shared with sandboxes applies.
+	MemoryLimitBytes int64 `protobuf:"varint,8,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_vm_v1_vm_proto_msgTypes[15]
+	mi := &file_vm_v1_vm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1141,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_vm_v1_vm_proto_msgTypes[15]
+	mi := &file_vm_v1_vm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1154,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_vm_v1_vm_proto_rawDescGZIP(), []int{15}
+	return file_vm_v1_vm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FollowResponse) GetRevision() int64 {
@@ -1063,11 +1206,18 @@ func (x *FollowResponse) GetKeepsCpu() bool {
 	return false
 }
 
+func (x *FollowResponse) GetMemoryLimitBytes() int64 {
+	if x != nil {
+		return x.MemoryLimitBytes
+	}
+	return 0
+}
+
 var File_vm_v1_vm_proto protoreflect.FileDescriptor
 
 const file_vm_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x05\n" +
+	"\x0evm/v1/vm.proto\x12\x05vm.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\x06\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1097,7 +1247,17 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\fcpu_recorded\x18\x13 \x01(\bR\vcpuRecorded\x12\x18\n" +
 	"\anetwork\x18\x1e \x01(\tR\anetwork\x12'\n" +
 	"\x0fnetwork_address\x18\x1f \x01(\tR\x0enetworkAddress\x12-\n" +
-	"\x06egress\x18  \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\"`\n" +
+	"\x06egress\x18  \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12+\n" +
+	"\bhardware\x18! \x01(\v2\x0f.vm.v1.HardwareR\bhardware\x12\x1c\n" +
+	"\treadiness\x18\" \x01(\tR\treadiness\"u\n" +
+	"\bHardware\x12\x1a\n" +
+	"\bfirmware\x18\x01 \x01(\tR\bfirmware\x12\x18\n" +
+	"\adevices\x18\x02 \x01(\tR\adevices\x12\x10\n" +
+	"\x03tpm\x18\x03 \x01(\bR\x03tpm\x12!\n" +
+	"\x05discs\x18\x04 \x03(\v2\v.vm.v1.DiscR\x05discs\"2\n" +
+	"\x04Disc\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\"`\n" +
 	"\x0fMachineSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\n" +
@@ -1139,7 +1299,7 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"Z\n" +
 	"\rFollowRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12-\n" +
-	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xe5\x01\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\x93\x02\n" +
 	"\x0eFollowResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12*\n" +
 	"\bmachines\x18\x02 \x03(\v2\x0e.vm.v1.MachineR\bmachines\x12\x14\n" +
@@ -1148,7 +1308,8 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\rmoves_running\x18\x05 \x01(\bR\fmovesRunning\x12\x1d\n" +
 	"\n" +
 	"moves_live\x18\x06 \x01(\bR\tmovesLive\x12\x1b\n" +
-	"\tkeeps_cpu\x18\a \x01(\bR\bkeepsCpu2\x84\x03\n" +
+	"\tkeeps_cpu\x18\a \x01(\bR\bkeepsCpu\x12,\n" +
+	"\x12memory_limit_bytes\x18\b \x01(\x03R\x10memoryLimitBytes2\x84\x03\n" +
 	"\x0eMachineService\x12A\n" +
 	"\n" +
 	"PutMachine\x12\x18.vm.v1.PutMachineRequest\x1a\x19.vm.v1.PutMachineResponse\x12J\n" +
@@ -1170,63 +1331,67 @@ func file_vm_v1_vm_proto_rawDescGZIP() []byte {
 	return file_vm_v1_vm_proto_rawDescData
 }
 
-var file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_vm_v1_vm_proto_goTypes = []any{
 	(*Machine)(nil),               // 0: vm.v1.Machine
-	(*MachineSnapshot)(nil),       // 1: vm.v1.MachineSnapshot
-	(*SnapshotRequest)(nil),       // 2: vm.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),      // 3: vm.v1.SnapshotResponse
-	(*Status)(nil),                // 4: vm.v1.Status
-	(*PutMachineRequest)(nil),     // 5: vm.v1.PutMachineRequest
-	(*FirstBoot)(nil),             // 6: vm.v1.FirstBoot
-	(*PutMachineResponse)(nil),    // 7: vm.v1.PutMachineResponse
-	(*RemoveMachineRequest)(nil),  // 8: vm.v1.RemoveMachineRequest
-	(*RemoveMachineResponse)(nil), // 9: vm.v1.RemoveMachineResponse
-	(*SettleRequest)(nil),         // 10: vm.v1.SettleRequest
-	(*SettleResponse)(nil),        // 11: vm.v1.SettleResponse
-	(*CommandRequest)(nil),        // 12: vm.v1.CommandRequest
-	(*CommandResponse)(nil),       // 13: vm.v1.CommandResponse
-	(*FollowRequest)(nil),         // 14: vm.v1.FollowRequest
-	(*FollowResponse)(nil),        // 15: vm.v1.FollowResponse
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*v1.EgressRules)(nil),        // 17: agent.v1.EgressRules
-	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
-	(*v1.Load)(nil),               // 19: agent.v1.Load
+	(*Hardware)(nil),              // 1: vm.v1.Hardware
+	(*Disc)(nil),                  // 2: vm.v1.Disc
+	(*MachineSnapshot)(nil),       // 3: vm.v1.MachineSnapshot
+	(*SnapshotRequest)(nil),       // 4: vm.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),      // 5: vm.v1.SnapshotResponse
+	(*Status)(nil),                // 6: vm.v1.Status
+	(*PutMachineRequest)(nil),     // 7: vm.v1.PutMachineRequest
+	(*FirstBoot)(nil),             // 8: vm.v1.FirstBoot
+	(*PutMachineResponse)(nil),    // 9: vm.v1.PutMachineResponse
+	(*RemoveMachineRequest)(nil),  // 10: vm.v1.RemoveMachineRequest
+	(*RemoveMachineResponse)(nil), // 11: vm.v1.RemoveMachineResponse
+	(*SettleRequest)(nil),         // 12: vm.v1.SettleRequest
+	(*SettleResponse)(nil),        // 13: vm.v1.SettleResponse
+	(*CommandRequest)(nil),        // 14: vm.v1.CommandRequest
+	(*CommandResponse)(nil),       // 15: vm.v1.CommandResponse
+	(*FollowRequest)(nil),         // 16: vm.v1.FollowRequest
+	(*FollowResponse)(nil),        // 17: vm.v1.FollowResponse
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*v1.EgressRules)(nil),        // 19: agent.v1.EgressRules
+	(*durationpb.Duration)(nil),   // 20: google.protobuf.Duration
+	(*v1.Load)(nil),               // 21: agent.v1.Load
 }
 var file_vm_v1_vm_proto_depIdxs = []int32{
-	16, // 0: vm.v1.Machine.created_at:type_name -> google.protobuf.Timestamp
-	4,  // 1: vm.v1.Machine.status:type_name -> vm.v1.Status
-	1,  // 2: vm.v1.Machine.snapshots:type_name -> vm.v1.MachineSnapshot
-	17, // 3: vm.v1.Machine.egress:type_name -> agent.v1.EgressRules
-	16, // 4: vm.v1.MachineSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	0,  // 5: vm.v1.SnapshotResponse.machine:type_name -> vm.v1.Machine
-	16, // 6: vm.v1.Status.since:type_name -> google.protobuf.Timestamp
-	0,  // 7: vm.v1.PutMachineRequest.machine:type_name -> vm.v1.Machine
-	6,  // 8: vm.v1.PutMachineRequest.first_boot:type_name -> vm.v1.FirstBoot
-	0,  // 9: vm.v1.PutMachineResponse.machine:type_name -> vm.v1.Machine
-	0,  // 10: vm.v1.SettleResponse.machine:type_name -> vm.v1.Machine
-	18, // 11: vm.v1.CommandRequest.grace:type_name -> google.protobuf.Duration
-	0,  // 12: vm.v1.CommandResponse.machine:type_name -> vm.v1.Machine
-	19, // 13: vm.v1.CommandResponse.load:type_name -> agent.v1.Load
-	18, // 14: vm.v1.FollowRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 15: vm.v1.FollowResponse.machines:type_name -> vm.v1.Machine
-	5,  // 16: vm.v1.MachineService.PutMachine:input_type -> vm.v1.PutMachineRequest
-	8,  // 17: vm.v1.MachineService.RemoveMachine:input_type -> vm.v1.RemoveMachineRequest
-	12, // 18: vm.v1.MachineService.Command:input_type -> vm.v1.CommandRequest
-	2,  // 19: vm.v1.MachineService.Snapshot:input_type -> vm.v1.SnapshotRequest
-	10, // 20: vm.v1.MachineService.Settle:input_type -> vm.v1.SettleRequest
-	14, // 21: vm.v1.MachineService.Follow:input_type -> vm.v1.FollowRequest
-	7,  // 22: vm.v1.MachineService.PutMachine:output_type -> vm.v1.PutMachineResponse
-	9,  // 23: vm.v1.MachineService.RemoveMachine:output_type -> vm.v1.RemoveMachineResponse
-	13, // 24: vm.v1.MachineService.Command:output_type -> vm.v1.CommandResponse
-	3,  // 25: vm.v1.MachineService.Snapshot:output_type -> vm.v1.SnapshotResponse
-	11, // 26: vm.v1.MachineService.Settle:output_type -> vm.v1.SettleResponse
-	15, // 27: vm.v1.MachineService.Follow:output_type -> vm.v1.FollowResponse
-	22, // [22:28] is the sub-list for method output_type
-	16, // [16:22] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	18, // 0: vm.v1.Machine.created_at:type_name -> google.protobuf.Timestamp
+	6,  // 1: vm.v1.Machine.status:type_name -> vm.v1.Status
+	3,  // 2: vm.v1.Machine.snapshots:type_name -> vm.v1.MachineSnapshot
+	19, // 3: vm.v1.Machine.egress:type_name -> agent.v1.EgressRules
+	1,  // 4: vm.v1.Machine.hardware:type_name -> vm.v1.Hardware
+	2,  // 5: vm.v1.Hardware.discs:type_name -> vm.v1.Disc
+	18, // 6: vm.v1.MachineSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	0,  // 7: vm.v1.SnapshotResponse.machine:type_name -> vm.v1.Machine
+	18, // 8: vm.v1.Status.since:type_name -> google.protobuf.Timestamp
+	0,  // 9: vm.v1.PutMachineRequest.machine:type_name -> vm.v1.Machine
+	8,  // 10: vm.v1.PutMachineRequest.first_boot:type_name -> vm.v1.FirstBoot
+	0,  // 11: vm.v1.PutMachineResponse.machine:type_name -> vm.v1.Machine
+	0,  // 12: vm.v1.SettleResponse.machine:type_name -> vm.v1.Machine
+	20, // 13: vm.v1.CommandRequest.grace:type_name -> google.protobuf.Duration
+	0,  // 14: vm.v1.CommandResponse.machine:type_name -> vm.v1.Machine
+	21, // 15: vm.v1.CommandResponse.load:type_name -> agent.v1.Load
+	20, // 16: vm.v1.FollowRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 17: vm.v1.FollowResponse.machines:type_name -> vm.v1.Machine
+	7,  // 18: vm.v1.MachineService.PutMachine:input_type -> vm.v1.PutMachineRequest
+	10, // 19: vm.v1.MachineService.RemoveMachine:input_type -> vm.v1.RemoveMachineRequest
+	14, // 20: vm.v1.MachineService.Command:input_type -> vm.v1.CommandRequest
+	4,  // 21: vm.v1.MachineService.Snapshot:input_type -> vm.v1.SnapshotRequest
+	12, // 22: vm.v1.MachineService.Settle:input_type -> vm.v1.SettleRequest
+	16, // 23: vm.v1.MachineService.Follow:input_type -> vm.v1.FollowRequest
+	9,  // 24: vm.v1.MachineService.PutMachine:output_type -> vm.v1.PutMachineResponse
+	11, // 25: vm.v1.MachineService.RemoveMachine:output_type -> vm.v1.RemoveMachineResponse
+	15, // 26: vm.v1.MachineService.Command:output_type -> vm.v1.CommandResponse
+	5,  // 27: vm.v1.MachineService.Snapshot:output_type -> vm.v1.SnapshotResponse
+	13, // 28: vm.v1.MachineService.Settle:output_type -> vm.v1.SettleResponse
+	17, // 29: vm.v1.MachineService.Follow:output_type -> vm.v1.FollowResponse
+	24, // [24:30] is the sub-list for method output_type
+	18, // [18:24] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_vm_v1_vm_proto_init() }
@@ -1240,7 +1405,7 @@ func file_vm_v1_vm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_vm_v1_vm_proto_rawDesc), len(file_vm_v1_vm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

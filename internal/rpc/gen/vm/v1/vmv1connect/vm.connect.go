@@ -59,7 +59,7 @@ type MachineServiceClient interface {
 	RemoveMachine(context.Context, *v1.RemoveMachineRequest) (*v1.RemoveMachineResponse, error)
 	// Command starts a power action and returns without waiting for it to finish.
 	Command(context.Context, *v1.CommandRequest) (*v1.CommandResponse, error)
-	// Snapshot creates, rolls back to or removes a disk snapshot of a stopped VM.
+	// Snapshot creates, rolls back to or removes a disk snapshot. A rollback needs a stopped VM.
 	Snapshot(context.Context, *v1.SnapshotRequest) (*v1.SnapshotResponse, error)
 	// Settle commits the move of a VM to this node. Any other copy must then be removed.
 	Settle(context.Context, *v1.SettleRequest) (*v1.SettleResponse, error)
@@ -189,7 +189,7 @@ type MachineServiceHandler interface {
 	RemoveMachine(context.Context, *v1.RemoveMachineRequest) (*v1.RemoveMachineResponse, error)
 	// Command starts a power action and returns without waiting for it to finish.
 	Command(context.Context, *v1.CommandRequest) (*v1.CommandResponse, error)
-	// Snapshot creates, rolls back to or removes a disk snapshot of a stopped VM.
+	// Snapshot creates, rolls back to or removes a disk snapshot. A rollback needs a stopped VM.
 	Snapshot(context.Context, *v1.SnapshotRequest) (*v1.SnapshotResponse, error)
 	// Settle commits the move of a VM to this node. Any other copy must then be removed.
 	Settle(context.Context, *v1.SettleRequest) (*v1.SettleResponse, error)

@@ -1,0 +1,108 @@
+package workshops
+
+import (
+	"archive/zip"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
+)
+
+func (wc commands) handOut() *cobra.Command {
+	target := ""
+	c := &cobra.Command{
+		Use:   "hand-out NAME FILE",
+		Short: "Copy a file to every participant",
+		Long: "Copy a file to the sandbox or VM of every participant who has joined, replacing a file of that name.\n\n" +
+			"The command fails if a participant did not receive the file.",
+		Example: "  cloister workshop hand-out python task.py\n  cloister workshop hand-out python data.csv --to work/",
+		Args:    command.Exactly(2, "a workshop and a file"),
+		RunE: func(c *cobra.Command, args []string) error {
+			f, err := os.Open(args[1])
+			if err != nil {
+				return &command.UsageError{Err: err}
+			}
+			defer func() { _ = f.Close() }() // read-only
+			if info, err := f.Stat(); err == nil && info.IsDir() {
+				return &command.UsageError{Err: fmt.Errorf("%s is a directory: hand out an archive of it", args[1])}
+			}
+			if target == "" || strings.HasSuffix(target, "/") {
+				target += filepath.Base(args[1])
+			}
+			cn, err := wc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			all, err := cn.API.HandOutFile(c.Context(), args[0], target, f)
+			if err != nil {
+				return cn.Check(err)
+			}
+			return wc.printDeliveries(all)
+		},
+	}
+	c.Flags().StringVar(&target, "to", "", "destination `path`, or a directory with a trailing slash (default: the home directory)")
+	return c
+}
+
+func (wc commands) printDeliveries(all []client.HandOutResult) error {
+	err := wc.Print(all, func(w io.Writer) {
+		command.Row(w, "PARTICIPANT", "NAME", "RESULT")
+		for _, one := range all {
+			command.Row(w, one.Participant, command.OrDash(one.Name), cmp.Or(one.Error, "delivered"))
+		}
+	})
+	if err == nil && slices.ContainsFunc(all, func(one client.HandOutResult) bool { return one.Error != "" }) {
+		err = errors.New("not every participant received the file")
+	}
+	return err
+}
+
+func (wc commands) collect() *cobra.Command {
+	target, participant := "", ""
+	c := &cobra.Command{
+		Use:   "collect NAME PATH",
+		Short: "Download a file or directory from every participant",
+		Long: "Download a file or directory from every participant, as a zip archive with a folder for each.\n\n" +
+			"A relative path starts at the home directory. After the deadline, each sandbox or VM runs while it\n" +
+			"is read. " + client.CollectProblemsFile + " in the archive lists what is missing.",
+		Example:           "  cloister workshop collect python work\n  cloister workshop collect python . --participant 3 --to ada.zip",
+		Args:              command.Exactly(2, "a workshop and a path; . is the home directory"),
+		ValidArgsFunction: wc.Complete(1, names),
+		RunE: func(c *cobra.Command, args []string) error {
+			file := cmp.Or(target, filepath.Base(args[0])+".zip")
+			err := wc.Download(file, func(cn *clientconn.Conn) (io.ReadCloser, error) {
+				return cn.API.CollectFiles(c.Context(), args[0], args[1], participant)
+			})
+			if err != nil || file == "-" {
+				return err
+			}
+			return wc.printProblems(file)
+		},
+	}
+	c.Flags().StringVar(&target, "to", "", "`file` to create, or - for standard output (default NAME.zip)")
+	c.Flags().StringVar(&participant, "participant", "", "collect only from the participant with this `number`")
+	return c
+}
+
+func (wc commands) printProblems(file string) error {
+	archive, err := zip.OpenReader(file)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", file, err)
+	}
+	problems, _ := fs.ReadFile(archive, client.CollectProblemsFile) // a complete archive has none
+	for line := range strings.Lines(string(problems)) {
+		wc.Notes("warning: " + strings.TrimSpace(line))
+	}
+	return archive.Close()
+}

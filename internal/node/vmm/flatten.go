@@ -1,0 +1,45 @@
+package vmm
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
+)
+
+// Flatten merges the disk of a stopped VM with its base image, and passes the qcow2 file to read. The file has no snapshots. The VM can start
+// again once read is called. Errors: ErrNotFound, ErrConflict, ErrExhausted.
+func (ms *Manager) Flatten(ctx context.Context, id types.VMID, read func(*os.File) error) (err error) {
+	f, err := os.CreateTemp(ms.cfg.Dir, ".flat-")
+	if err != nil {
+		return err
+	}
+	var held types.Resources
+	defer func() {
+		err = errors.Join(err, f.Close(), os.Remove(f.Name()), ms.cfg.Capacity.Adjust(context.WithoutCancel(ctx), types.Resources{}.Sub(held)))
+	}()
+	_, err = ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
+		if err := ms.cfg.Capacity.Claim(ctx, "a copy of the disk of VM "+rec.Name, types.Resources{DiskBytes: rec.DiskBytes}); err != nil {
+			return err
+		}
+		held.DiskBytes = rec.DiskBytes
+		return m.flattenTo(ctx, rec, f)
+	})
+	if err != nil {
+		return err
+	}
+	return read(f)
+}
+
+func (m *instance) flattenTo(ctx context.Context, rec *record, to *os.File) error {
+	if err := to.Chown(jail.Nobody, jail.Nobody); err != nil {
+		return err
+	}
+	spec := m.jail(m.tools.Image, "convert", "-q", "-f", "qcow2", "-O", "qcow2", m.diskInJail(), "/to")
+	spec.Binds = append(m.binds(rec), jail.Bind{From: to.Name(), At: "/to", Writable: true})
+	spec.MaxFileBytes = rec.DiskBytes + rec.DiskBytes/tablesPart + tablesMinBytes
+	_, err := runTool(ctx, spec) // no timeout, because the duration depends on the disk's size
+	return err
+}

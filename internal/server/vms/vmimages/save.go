@@ -1,0 +1,32 @@
+package vmimages
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+// Disk is the disk of a VM.
+type Disk struct {
+	VM types.VM
+	// Open returns it as a standalone qcow2 file.
+	Open func(context.Context) (io.ReadCloser, error)
+}
+
+// save starts copying a VM's disk to an image. VMs from that image default to the same hardware.
+func (im *Manager) save(ctx context.Context, out *types.DiskImage, disk *Disk) (Image, error) {
+	out.Hardware, out.Keyboard = disk.VM.Hardware, disk.VM.Keyboard
+	out.Hardware.Firmware, out.Hardware.Discs = cmp.Or(out.Hardware.Firmware, types.FirmwareBIOS), nil
+	write := func(ctx context.Context, _ *job, to io.Writer) error {
+		from, err := disk.Open(ctx)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(to, from)
+		return errors.Join(err, from.Close())
+	}
+	return im.startJob(ctx, out, func(ctx context.Context, j *job) error { return im.importStream(ctx, j, write) })
+}

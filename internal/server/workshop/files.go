@@ -1,0 +1,164 @@
+package workshop
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/guestio"
+	"github.com/cloister-dev/cloister/internal/server/workshop/collect"
+)
+
+const (
+	// maxHandOut limits a file that is handed out, in bytes.
+	maxHandOut = 256 << 20
+	// guestTimeout limits the wait for one guest to boot, and then one transfer.
+	guestTimeout = 10 * time.Minute
+)
+
+// Delivery is the outcome of a hand-out for one participant.
+type Delivery struct {
+	Participant types.Participant
+	Err         error
+}
+
+// HandOut writes a file to the machine of every participant. Errors: ErrNotFound, ErrInvalid.
+func (ws *Manager) HandOut(ctx context.Context, ref, file string, content io.Reader) ([]Delivery, error) {
+	w, err := ws.Get(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	if file == "" || strings.HasSuffix(file, "/") {
+		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md", file)
+	}
+	release, err := ws.transfers.Acquire(ctx, types.SandboxID("project/"+w.Project.String())) // limits a project to one spooled file
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	spool, err := os.CreateTemp(ws.cfg.SpoolDir, ".handout-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = spool.Close() }() // frees its space
+	if err := os.Remove(spool.Name()); err != nil {
+		return nil, err
+	}
+	size, err := io.Copy(spool, io.LimitReader(content, maxHandOut+1))
+	if err != nil {
+		return nil, fmt.Errorf("receive the file: %w", err)
+	}
+	if size > maxHandOut {
+		return nil, errdefs.Invalidf("the file is larger than %s; put it in the image or template instead", types.FormatBytes(maxHandOut))
+	}
+	return ws.eachGuest(ctx, &w, func(_ *types.Participant, g *guestio.Guest) error {
+		ctx, cancel := context.WithTimeout(ctx, guestTimeout)
+		defer cancel()
+		return g.Write(ctx, file, io.NewSectionReader(spool, 0, size), size)
+	}), nil
+}
+
+// Collect writes a zip archive of a path, with a folder for each of w's participants. The archive lists what could not be read.
+func (ws *Manager) Collect(ctx context.Context, w *types.Workshop, file string, to io.Writer) error {
+	archive := collect.New(to)
+	folder := func(p *types.Participant) string { return strings.TrimSpace(p.ID + " " + cmp.Or(p.Name, p.Mail)) }
+	var writing sync.Mutex // the guests boot concurrently, but the archive is sequential
+	for _, d := range ws.eachGuest(ctx, w, func(p *types.Participant, g *guestio.Guest) error {
+		writing.Lock()
+		defer writing.Unlock()
+		ctx, cancel := context.WithTimeout(ctx, guestTimeout)
+		defer cancel()
+		archive.Add(ctx, folder(p), g, cmp.Or(file, "."))
+		return nil
+	}) {
+		if d.Err != nil {
+			archive.Report(folder(&d.Participant), d.Err)
+		}
+	}
+	return cmp.Or(ctx.Err(), archive.Close())
+}
+
+// eachGuest calls do with the guest of every participant.
+func (ws *Manager) eachGuest(ctx context.Context, w *types.Workshop, do func(*types.Participant, *guestio.Guest) error) []Delivery {
+	out := make([]Delivery, len(w.Participants))
+	var g errgroup.Group
+	g.SetLimit(maxParallel)
+	for i, p := range w.Participants {
+		g.Go(func() error {
+			out[i] = Delivery{p, ws.withGuest(types.InProject(ctx, w.Project), w, &p, do)}
+			return nil
+		})
+	}
+	_ = g.Wait() // the errors are in out
+	return out
+}
+
+// withGuest starts a participant's machine if necessary, and calls do. After the deadline, the last concurrent caller stops it again.
+func (ws *Manager) withGuest(ctx context.Context, w *types.Workshop, p *types.Participant, do func(*types.Participant, *guestio.Guest) error) (err error) {
+	if p.Machine == "" {
+		return errdefs.Conflictf("has not joined")
+	}
+	if err := ws.countReader(ctx, w, p, 1); err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, ws.countReader(context.WithoutCancel(ctx), w, p, -1)) }()
+	if err := ws.awaitGuest(ctx, w, p); err != nil {
+		return err
+	}
+	g, err := ws.cfg.Guests.Open(ctx, types.SandboxID(p.Machine), "")
+	if err != nil {
+		return err
+	}
+	defer g.Close()
+	return do(p, g)
+}
+
+// countReader changes the number of transfers that use a machine. At zero, it stops a machine that is past its deadline.
+func (ws *Manager) countReader(ctx context.Context, w *types.Workshop, p *types.Participant, by int) error {
+	release, err := ws.transfers.Acquire(ctx, types.SandboxID(p.Machine))
+	if err != nil {
+		return err
+	}
+	defer release()
+	stored, _ := ws.readers.LoadAndDelete(p.Machine)
+	if n, _ := stored.(int); n+by > 0 {
+		ws.readers.Store(p.Machine, n+by)
+		return nil
+	}
+	current, err := ws.Get(ctx, w.ID) // it may have been extended
+	if err != nil || time.Now().Before(current.Deadline) {
+		return err
+	}
+	return ws.backend(w).stop(ctx, p)
+}
+
+// awaitGuest starts a machine and waits for its guest agent.
+func (ws *Manager) awaitGuest(ctx context.Context, w *types.Workshop, p *types.Participant) error {
+	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
+	defer cancel()
+	for {
+		there, err := ws.backend(w).start(ctx, w, p) // repeated, because a VM may still be shutting down
+		if err != nil {
+			return err
+		}
+		if !there {
+			return errdefs.NotFoundf("%s no longer exists", p.Machine)
+		}
+		if ready, err := ws.backend(w).ready(ctx, p); ready || err != nil {
+			return err
+		}
+		if !retry.Wait(ctx, time.Second) {
+			return errdefs.Unavailablef("%s did not finish booting", p.Machine)
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package roster
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// TestNothingIsLostSilently checks the participants and the notes for lists as schools and forms write them.
+func TestNothingIsLostSilently(t *testing.T) {
+	workbook, err := os.ReadFile("testdata/class.xlsx")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const alma = "Alma Berg <a@x.org>"
+	for _, test := range []struct{ text, encoding, people, note string }{
+		{"Name;Vorname;E-Mail\nBerg;Alma;a@x.org", "", alma, `"Name" as name, "Vorname" as first name`},
+		{"Name,First name,Email\nAlma Berg,Alma,a@x.org", "", alma, "Encoding: Unicode"},
+		{"No.,Participant,Email\n1,Alma Berg,a@x.org", "", alma, `ignored: "No."`},
+		{"Nom;Prénom;Courriel\nBerg;Alma;a@x.org", "", alma, `"Courriel" as email`},
+		{"Timestamp,Email Address,Your name\n1/2/2026,a@x.org,Alma Berg", "", alma, `ignored: "Timestamp"`},
+		{"Student Name,Student Email\nAlma Berg,a@x.org", "", alma, `"Student Email" as email`},
+		{"Nombre,Apellidos,Correo\nAlma,Berg,a@x.org", "", alma, `"Apellidos" as last name`},
+		{"Α/Α,Όνομα,Επώνυμο,Διεύθυνση\n1,Alma,Berg,a@x.org", "", alma, `"Επώνυμο" as name, "Διεύθυνση" as email`},
+		{"Voornaam;Tussenvoegsel;Achternaam\nAlma;van den;Berg", "", "Alma van den Berg <>", "middle name"},
+		{"a@x.org,Alma,Berg", "", alma, "line 1 counts as a person"},
+		{"Alma,Berg,a@x.org,Student", "", alma, "ignored: column 4"},
+		{"Ida Lund\n" + alma, "", "Ida Lund <>, " + alma, "No header"},
+		{"Class 7\nName,Email\nAlma Berg,a@x.org\nAlma Berg,a@x.org", "", alma, "Line 4 repeats line 3"},
+		{"Alma Berg,a@x.org\nBruno Berg,a@x.org", "", alma + ", Bruno Berg <a@x.org>", "column 2 as email"},
+		{"Name\n\xa3ukasz", "", "£ukasz <>", "windows-1252 was assumed"},
+		{"Name\n\xa3ukasz", "windows-1250", "Łukasz <>", "Encoding: windows-1250"},
+		{string(workbook), "", "Alma Berg <family@example.org>, Łukasz Berg <family@example.org>", "Sheets ignored: Noten"},
+	} {
+		people, report, err := Participants([]byte(test.text), test.encoding)
+		var got []string
+		for _, p := range people {
+			got = append(got, p.Name+" <"+p.Mail+">")
+		}
+		if err != nil || strings.Join(got, ", ") != test.people || !strings.Contains(strings.Join(report.Notes, "\n"), test.note) {
+			t.Errorf("%.80q: %q, %q, %v; want %s and %s", test.text, got, report.Notes, err, test.people, test.note)
+		}
+	}
+}
+
+func TestUserNamesIncludeBothParts(t *testing.T) {
+	for text, want := range map[string]string{
+		"Name;Vorname\nBerg;Alma\nBerg;Bruno": "bruno.berg", "Name,First name,Last name\naberg,Alma,Berg\nbberg,Bruno,Berg": "bberg",
+	} {
+		if people, _, err := Read([]byte(text), ""); err != nil || people[1].Name != want {
+			t.Errorf("%q: %+v, %v; want %s", text, people, err, want)
+		}
+	}
+}
