@@ -13,7 +13,7 @@
 
   const page = location.pathname.replace(/^\/console\/?/, '')
   const lists = { '': ['/v1/status'], sandboxes: ['/v1/sandboxes?limit=200', '/v1/status'] }
-  if (!/^(login|workshop)$/.test(page)) {
+  if (!/^(login|workshop|shared-vm)$/.test(page)) {
     const project = stored('cloister-project')
     const headers = project ? { 'X-Cloister-Project': project } : {}
     const whoami = fetch('/v1/whoami')

@@ -22,6 +22,12 @@ const workshop = createRoute({
   component: lazyRouteComponent(() => import('./pages/workshop'), 'Workshop'),
 })
 
+const sharedVM = createRoute({
+  getParentRoute: () => root,
+  path: '/shared-vm',
+  component: lazyRouteComponent(() => import('./pages/shared-vm'), 'SharedVM'),
+})
+
 const frame = createRoute({
   getParentRoute: () => root,
   id: 'frame',
@@ -89,7 +95,7 @@ if (load) {
 }
 
 export const router = createRouter({
-  routeTree: root.addChildren([login, workshop, frame.addChildren(pages)]),
+  routeTree: root.addChildren([login, workshop, sharedVM, frame.addChildren(pages)]),
   basepath: '/console',
   defaultPreload: 'intent',
   defaultPendingMs: 200,

@@ -1,5 +1,5 @@
 import { infiniteQueryOptions, QueryClient, queryOptions } from '@tanstack/react-query'
-import { api, backoff, isTransient, unwrap, unwrapResponse } from './client'
+import { api, backoff, isTransient, type Schema, unwrap, unwrapResponse } from './client'
 import type { SandboxFilter } from './patch'
 
 /** Cached data stays fresh until the event stream invalidates it. After a transient error, a query polls until it succeeds. */
@@ -66,15 +66,20 @@ export const templates = queryOptions({
   queryFn: ({ signal }) => unwrap(api.GET('/v1/templates', { signal })),
 })
 
+/** No event reports the end of a boot, so a VM is polled until then. */
+const settling = (vm?: Schema<'VM'>) => vm?.readiness === 'booting' || vm?.state === 'stopping'
+
 export const vms = queryOptions({
   queryKey: ['vms'],
   queryFn: ({ signal }) => unwrap(api.GET('/v1/vms', { signal })),
+  refetchInterval: ({ state }) => (state.data?.some(settling) || isTransient(state.error)) && 5000,
 })
 
 export const vm = (id: string) =>
   queryOptions({
     queryKey: ['vms', id],
     queryFn: ({ signal }) => unwrap(api.GET('/v1/vms/{id}', { params: { path: { id } }, signal })),
+    refetchInterval: ({ state }) => (settling(state.data) ? 2000 : 10_000),
   })
 
 export const workshops = queryOptions({

@@ -214,6 +214,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/image-catalog": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the cloud images that can be imported by name. */
+        get: operations["listCatalogImages"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/images": {
         parameters: {
             query?: never;
@@ -225,7 +242,7 @@ export interface paths {
         get: operations["listImages"];
         put?: never;
         /**
-         * Create a VM image from an uploaded file, a URL or a Debian suite.
+         * Create a VM image from an uploaded file, a URL, the catalog, a Debian suite or a stopped VM.
          * @description The status is 202 while the image is being created; GET /v1/images/{id} reports the progress.
          */
         post: operations["createImage"];
@@ -251,6 +268,23 @@ export interface paths {
          * @description VMs that were created from it are not affected.
          */
         delete: operations["removeImage"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/images/{id}/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Download a VM image as a qcow2 file, or an ISO image unchanged. */
+        get: operations["exportImage"];
+        put?: never;
+        post?: never;
+        delete?: never;
         options?: never;
         head?: never;
         patch?: never;
@@ -1858,6 +1892,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/utilization": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the last hour of physical CPU, memory and disk use, oldest first.
+         * @description The history starts again when the server restarts or the leader changes.
+         */
+        get: operations["getUtilization"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/vms": {
         parameters: {
             query?: never;
@@ -2013,6 +2067,43 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/vms/{id}/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Download the disk of a stopped VM as a qcow2 file.
+         * @description The file includes the base image, but no snapshots.
+         */
+        get: operations["exportVM"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/vms/{id}/metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a VM's current resource use from its guest agent. */
+        get: operations["getVMMetrics"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/vms/{id}/move": {
         parameters: {
             query?: never;
@@ -2027,6 +2118,23 @@ export interface paths {
          * @description The disk moves with it, and so does the memory of a running VM.
          */
         post: operations["moveVM"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/vms/{id}/password": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Set the password of a VM's user through its guest agent. */
+        post: operations["setVMPassword"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2099,7 +2207,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Create a disk snapshot of a stopped VM. */
+        /** Create a disk snapshot of a running or stopped VM. */
         post: operations["snapshotVM"];
         delete?: never;
         options?: never;
@@ -2117,7 +2225,7 @@ export interface paths {
         get?: never;
         put?: never;
         post?: never;
-        /** Delete a snapshot of a stopped VM. */
+        /** Delete a snapshot of a VM. */
         delete: operations["removeVMSnapshot"];
         options?: never;
         head?: never;
@@ -2410,6 +2518,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/workshops/capacity": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Check how many seats of a planned workshop the nodes could run now. */
+        post: operations["checkWorkshopCapacity"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/workshops/roster": {
         parameters: {
             query?: never;
@@ -2424,6 +2549,23 @@ export interface paths {
          * @description Nothing is created.
          */
         post: operations["readRoster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/workshops/roster/report": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Parse a CSV or .xlsx list of participants, and report how it was read. */
+        post: operations["reportRoster"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2626,6 +2768,57 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/workshops/{id}/place/restart": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Restart the calling participant's sandbox or VM, retaining its files. */
+        post: operations["restartOwnPlace"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/workshops/{id}/place/work": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Download the calling participant's files as a zip archive, also after the deadline. */
+        get: operations["collectOwnFiles"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/workshops/{id}/preview": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Get the title and deadline of a link's workshop without joining it. */
+        post: operations["previewWorkshop"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/workshops/{id}/screens": {
         parameters: {
             query?: never;
@@ -2636,6 +2829,27 @@ export interface paths {
         /** Get the terminal contents of all participants. */
         get: operations["getWorkshopScreens"];
         put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/workshops/{id}/work": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Download a path from all participants as a zip archive with a folder for each.
+         * @description After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.
+         */
+        get: operations["collectFiles"];
+        /** Write a file to the sandbox or VM of every participant who has joined. */
+        put: operations["handOutFile"];
         post?: never;
         delete?: never;
         options?: never;
@@ -2832,6 +3046,14 @@ export interface components {
             /** @description Absent for project keys. */
             user?: string;
         };
+        /** @description A cloud image that can be imported by name. */
+        CatalogImage: {
+            /** @description URL of the publisher's list of checksums. */
+            checksums: string;
+            name: string;
+            title: string;
+            url: string;
+        };
         /** @description The certificate of the CA, the server or a member. */
         Certificate: {
             /** Format: date-time */
@@ -2874,6 +3096,17 @@ export interface components {
         ChangePassword: {
             new: string;
             old: string;
+        };
+        /** @description The source, size and seats of a planned workshop, as in CreateWorkshop. */
+        CheckWorkshopCapacity: {
+            cpus?: number;
+            /** Format: int64 */
+            disk_bytes?: number;
+            image?: string;
+            /** Format: int64 */
+            memory_bytes?: number;
+            places: number;
+            template?: string;
         };
         /** @description A host that has joined. */
         ClusterMember: {
@@ -2930,6 +3163,10 @@ export interface components {
         };
         /** @description A request to create a VM image. */
         CreateDiskImage: {
+            /** @description A name from GET /v1/image-catalog. */
+            catalog?: string;
+            /** @description URL of a list of SHA-256 or SHA-512 checksums, against which url is verified. */
+            checksums?: string;
             /** @description A Debian suite, such as bookworm, that the server builds the image from, instead of a file. */
             debian?: string;
             /** @description Groups successive versions of an image. A VM that specifies the family gets the newest. */
@@ -2942,6 +3179,8 @@ export interface components {
             url?: string;
             /** @description A display version, such as 12.8. */
             version?: string;
+            /** @description Name or ID of a stopped VM whose disk is copied. */
+            vm?: string;
         };
         /** @description A request to create an API key. Without a role and without grants, the role is admin. */
         CreateKey: {
@@ -3108,6 +3347,8 @@ export interface components {
             closed_ports?: boolean;
             /** @description Default: 2. */
             cpus?: number;
+            /** @description virtio, or compatible for devices that Windows has drivers for. */
+            devices?: string;
             /**
              * Format: int64
              * @description Default: 10 GiB, or more if the image needs it.
@@ -3115,7 +3356,11 @@ export interface components {
             disk_bytes?: number;
             /** @description The outbound rules. The default is internet access. */
             egress?: components["schemas"]["EgressLists"];
-            image: string;
+            /** @description bios, uefi, or uefi-secure for Secure Boot. */
+            firmware?: string;
+            image?: string;
+            /** @description Names of up to two images in the CD drives. */
+            isos?: string[];
             /**
              * Format: int64
              * @description Default: 2 GiB.
@@ -3140,6 +3385,8 @@ export interface components {
             placement?: "spread" | "binpack" | "round_robin" | "sticky";
             /** @description Public keys, in the format of NAME.pub files. */
             ssh_keys?: string[];
+            /** @description Whether the VM has a TPM 2.0. */
+            tpm?: boolean;
             /** @description The user that cloud-init creates at first boot. Cloud images include cloud-init. Default: `user`. */
             user?: string;
             /** @description User data for cloud-init. It takes precedence over user, ssh_keys and no_password. */
@@ -3147,7 +3394,7 @@ export interface components {
         };
         /** @description A request to create a VM credential. */
         CreateVMCredential: {
-            /** @description Name of its holder: 1 to 63 letters, digits, '.', '_', '@' and '-'. */
+            /** @description Name of its holder: 1 to 63 characters without a slash. */
             name: string;
             /**
              * Format: int64
@@ -3221,6 +3468,10 @@ export interface components {
             places?: number;
             /** @description The template for sandboxes. Default: base. */
             template?: string;
+            /** @description Free text that participants see instead of the name. */
+            title?: string;
+            /** @description cloud-init user data for each VM. */
+            user_data?: string;
         };
         /** @description A new API key. The secret is only returned once. */
         CreatedKey: components["schemas"]["Key"] & {
@@ -3238,6 +3489,8 @@ export interface components {
         };
         /** @description A new VM credential. The secret is only returned once. */
         CreatedVMCredential: components["schemas"]["VMCredential"] & {
+            /** @description Opens the VM's console in a browser. It contains the secret. */
+            link?: string;
             /** @description Send it like an API key, or use it as the SSH user name. */
             secret: string;
             /** @description HOST:PORT of the SSH gateway. Absent if there is none. */
@@ -3317,8 +3570,12 @@ export interface components {
             disk_bytes: number;
             /** @description Groups successive versions of an image. A VM that specifies the family gets the newest. */
             family?: string;
+            /** @description Default firmware of its VMs. */
+            firmware?: string;
             /** @enum {string} */
             format: "qcow2" | "raw";
+            /** @description iso for a CD, or hybrid-iso for a CD that also boots as a disk. Absent for a disk. */
+            kind?: string;
             /** @description Unique within the project. */
             name: string;
             /** @description 0 to 1. Absent if unknown. */
@@ -3549,6 +3806,13 @@ export interface components {
             user?: string;
             work_dir?: string;
         };
+        /** @description The outcome of a hand-out for one participant. */
+        HandOutResult: {
+            /** @description Absent if the participant received the file. */
+            error?: string;
+            name?: string;
+            participant: string;
+        };
         /** @description A link for joining a workshop. */
         Invitation: {
             /** @description Participant ID. Absent for the shared link. */
@@ -3771,6 +4035,18 @@ export interface components {
             used_disk: number;
             used_memory: number;
             version: string;
+            /**
+             * Format: int64
+             * @description Memory of the VMs that are on.
+             */
+            vm_memory_bytes?: number;
+            /**
+             * Format: int64
+             * @description Limit for vm_memory_bytes. Absent if only capacity applies.
+             */
+            vm_memory_limit_bytes?: number;
+            /** @description Number of VMs whose disks are on the node. */
+            vms?: number;
             warm: number;
         };
         /** @description The sandboxes, templates and snapshots that depend on the sentry of an older gVisor version. */
@@ -3839,6 +4115,10 @@ export interface components {
             members: components["schemas"]["ArchiveMember"][];
             /** @description Index of the COPY step that uses it. */
             step: number;
+        };
+        /** @description The token of a workshop link. */
+        PreviewWorkshop: {
+            token: string;
         };
         /** @description The result of probing a storage class on a node. */
         ProbedNode: {
@@ -4067,6 +4347,13 @@ export interface components {
         RollbackSandbox: {
             /** @description ID or name of one of the sandbox's own snapshots. */
             snapshot: string;
+        };
+        /** @description A parsed list of participants. */
+        RosterReport: {
+            encoding_assumed?: boolean;
+            /** @description The encoding, the used and the ignored columns, and each row that was skipped or merged. */
+            notes: string[];
+            people: components["schemas"]["Person"][];
         };
         /** @description Options for a CA rotation. */
         RotateAuthority: {
@@ -4341,6 +4628,11 @@ export interface components {
              * @description Seconds from now; 0 expires it immediately, and -1 removes the timeout.
              */
             timeout_seconds: number;
+        };
+        /** @description A new password for a VM's user. */
+        SetVMPassword: {
+            /** @description By default, the server generates one. */
+            password?: string;
         };
         /** @description A user's credentials. */
         SignIn: {
@@ -4641,12 +4933,14 @@ export interface components {
              * @description Only while the VM is stopped. The disk cannot shrink.
              */
             disk_bytes?: number;
+            isos?: string[];
             /**
              * Format: int64
              * @description Only while the VM is stopped.
              */
             memory_bytes?: number;
             name?: string;
+            protected?: boolean;
         };
         /** @description Changes to a volume. */
         UpdateVolume: {
@@ -4670,6 +4964,7 @@ export interface components {
             /** @description Markdown. Participants see the change immediately. */
             instructions?: string;
             places?: number;
+            title?: string;
         };
         /** @description The upload progress of a file. */
         Upload: {
@@ -4744,6 +5039,13 @@ export interface components {
             role?: "operator" | "admin";
             use?: components["schemas"]["Use"];
         };
+        /** @description The physical capacity and the measured use of hosts at one time. */
+        UtilizationSample: {
+            /** Format: date-time */
+            time: string;
+            total: components["schemas"]["Resources"];
+            used: components["schemas"]["Resources"];
+        };
         /** @description A VM with its own disk and operating system. */
         VM: {
             /**
@@ -4762,20 +5064,35 @@ export interface components {
             created_at: string;
             /** @description ID of the key that created it. Absent for root on the server. */
             created_by?: string;
+            /** @description virtio, or compatible for devices that Windows has drivers for. */
+            devices?: string;
             /** Format: int64 */
             disk_bytes: number;
             /** @description Its outbound rules. */
             egress?: components["schemas"]["EgressLists"];
+            /** @description bios, uefi, or uefi-secure for Secure Boot. */
+            firmware?: string;
             id: string;
             /** @description The image that its disk was created from. */
             image: string;
+            /** @description Names of up to two images in the CD drives. */
+            isos?: string[];
+            /** @description Keyboard layout of its image, if known. */
+            keyboard?: string;
             /** Format: int64 */
             memory_bytes: number;
             /** @description Unique within the project. */
             name: string;
+            network?: string;
+            network_address?: string;
             /** @description The node that stores its disk. */
             node_id?: string;
+            owner?: string;
             project?: string;
+            /** @description Blocks deletion and rollback. */
+            protected?: boolean;
+            /** @description While the VM runs, booting, ready once its guest agent responds, or no_agent. Nodes of version 0.2 do not report it. */
+            readiness?: string;
             /** @description The reason for the state. */
             reason?: string;
             /**
@@ -4790,6 +5107,8 @@ export interface components {
              * @enum {string}
              */
             state: "creating" | "running" | "paused" | "suspended" | "stopping" | "stopped" | "crashed" | "unknown";
+            /** @description Whether the VM has a TPM 2.0. */
+            tpm?: boolean;
             /** @description Send it in the header E2b-Traffic-Access-Token to reach closed ports. Only in responses for a single VM, if the caller may use it. */
             traffic_token?: string;
             /** @description The user that was created at first boot. */
@@ -4819,6 +5138,11 @@ export interface components {
             expires_at: string;
             /** @description Name of its holder. */
             name: string;
+        };
+        /** @description An account in a VM. */
+        VMLogin: {
+            password: string;
+            user: string;
         };
         /** @description A snapshot of a VM's disk. */
         VMSnapshot: {
@@ -4930,6 +5254,7 @@ export interface components {
             name: string;
             /** @description Anyone with the link can join, not only invited participants. */
             open?: boolean;
+            owner?: string;
             /** @description Absent in lists of workshops. */
             participants?: components["schemas"]["Participant"][];
             /** @description Number of seats. */
@@ -4941,6 +5266,15 @@ export interface components {
             taken: number;
             /** @description The template of its sandboxes. */
             template?: string;
+            /** @description Free text that participants see instead of the name. */
+            title?: string;
+        };
+        /** @description How many seats the nodes could run now. */
+        WorkshopCapacity: {
+            /** @description At most the requested number of seats. */
+            fits: number;
+            places: number;
+            resources: components["schemas"]["Resources"];
         };
         /** @description A participant's seat. */
         WorkshopPlace: {
@@ -4948,6 +5282,7 @@ export interface components {
             deadline: string;
             /** Format: date-time */
             delete_at: string;
+            domain?: string;
             /** @description Markdown. */
             instructions?: string;
             /** @enum {string} */
@@ -4959,7 +5294,9 @@ export interface components {
             name?: string;
             /** @description The VM's console password. */
             password?: string;
+            proxy_url?: string;
             state?: string;
+            title?: string;
             /** @description The participant's token. Send it like an API key. Only in the response to a join without a cookie. */
             token?: string;
             /** @description The VM's login name. */
@@ -4967,6 +5304,12 @@ export interface components {
             /** @description Workshop name. */
             workshop: string;
             workshop_id: string;
+        };
+        /** @description What the holder of a link sees before joining. */
+        WorkshopPreview: {
+            /** Format: date-time */
+            deadline: string;
+            title: string;
         };
         /** @description The terminal that a participant last typed in. */
         WorkshopScreen: {
@@ -5481,6 +5824,31 @@ export interface operations {
             507: components["responses"]["InsufficientStorage"];
         };
     };
+    listCatalogImages: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CatalogImage"][];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+        };
+    };
     listImages: {
         parameters: {
             query?: never;
@@ -5601,6 +5969,37 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+        };
+    };
+    exportImage: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Image name. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
         };
     };
     listKeys: {
@@ -9118,6 +9517,32 @@ export interface operations {
             404: components["responses"]["NotFound"];
         };
     };
+    getUtilization: {
+        parameters: {
+            query?: {
+                /** @description Node ID or name. Default: the sum of all nodes that are not down. */
+                node?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["UtilizationSample"][];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
     listVMs: {
         parameters: {
             query?: never;
@@ -9512,6 +9937,69 @@ export interface operations {
             503: components["responses"]["ServiceUnavailable"];
         };
     };
+    exportVM: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description VM name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    getVMMetrics: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description VM name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Metric"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
     moveVM: {
         parameters: {
             query?: never;
@@ -9543,6 +10031,42 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    setVMPassword: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description VM name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["SetVMPassword"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["VMLogin"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };
@@ -10374,6 +10898,38 @@ export interface operations {
             503: components["responses"]["ServiceUnavailable"];
         };
     };
+    checkWorkshopCapacity: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CheckWorkshopCapacity"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WorkshopCapacity"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
+        };
+    };
     readRoster: {
         parameters: {
             query?: never;
@@ -10397,6 +10953,39 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Person"][];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+        };
+    };
+    reportRoster: {
+        parameters: {
+            query?: {
+                /** @description Encoding of a text file that is not Unicode. Default: windows-1252. */
+                encoding?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/octet-stream": string;
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RosterReport"];
                 };
             };
             400: components["responses"]["BadRequest"];
@@ -10779,6 +11368,100 @@ export interface operations {
             503: components["responses"]["ServiceUnavailable"];
         };
     };
+    restartOwnPlace: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WorkshopPlace"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    collectOwnFiles: {
+        parameters: {
+            query?: {
+                /** @description File or directory. Default: the home directory. */
+                path?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    previewWorkshop: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Workshop ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PreviewWorkshop"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WorkshopPreview"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+        };
+    };
     getWorkshopScreens: {
         parameters: {
             query?: {
@@ -10804,6 +11487,78 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["WorkshopScreens"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    collectFiles: {
+        parameters: {
+            query?: {
+                /** @description File or directory. Default: the home directory. */
+                path?: string;
+                /** @description Collect only from this participant. */
+                participant?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    handOutFile: {
+        parameters: {
+            query: {
+                /** @description File path. A relative path starts at the home directory. */
+                path: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/octet-stream": string;
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["HandOutResult"][];
                 };
             };
             400: components["responses"]["BadRequest"];

@@ -2,7 +2,7 @@ import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import { useNavigate } from '@tanstack/react-router'
 import { type KeyboardEvent, useDeferredValue, useEffect, useMemo, useRef, useState } from 'react'
 import { usePermissions } from '../api/me'
-import { nodes, sandboxes, templates, vms } from '../api/queries'
+import { images, nodes, sandboxes, templates, vms, workshops } from '../api/queries'
 import { matches } from '../parts/filter'
 import { State } from '../parts/state'
 import { t } from '../text'
@@ -98,6 +98,8 @@ function useFound(text: string): Found[] {
   const can = usePermissions()
   const nodeList = useQuery({ ...nodes, enabled: can.viewCluster })
   const vmList = useQuery({ ...vms, enabled: can.view })
+  const disks = useQuery({ ...images, enabled: can.view }).data
+  const classes = useQuery({ ...workshops, enabled: can.view }).data
   const all = useQuery({ ...templates, enabled: can.view })
   const sandboxList = useInfiniteQuery({ ...sandboxes({ search: text }), enabled: can.view && text.length > 1 })
   return useMemo(() => {
@@ -134,6 +136,10 @@ function useFound(text: string): Found[] {
         hint: item.id,
         to: `/templates/${item.id}`,
       })
+    for (const { id, name, title } of classes ?? [])
+      found.push({ key: id, kind: t.finder.workshop, name, hint: title, to: `/workshops/${id}` })
+    for (const { name, project } of disks ?? [])
+      found.push({ key: `${project}/${name}`, kind: t.finder.image, name, to: '/images', search: { search: name } })
     const named = found.filter(item => matches(text, item.name, item.hint, item.kind)).slice(0, 30)
     const rows = sandboxList.data?.pages[0]?.rows.slice(0, 20) ?? []
     return [
@@ -147,5 +153,5 @@ function useFound(text: string): Found[] {
         to: `/sandboxes/${item.id}`,
       })),
     ]
-  }, [text, can, nodeList.data, vmList.data, all.data, sandboxList.data])
+  }, [text, can, nodeList.data, vmList.data, all.data, sandboxList.data, disks, classes])
 }

@@ -5,6 +5,7 @@ import { useMe, usePermissions } from '../api/me'
 import { Logo } from '../parts/logo'
 import { t } from '../text'
 import { openFinder } from './finder-store'
+import { Guide } from './guide'
 import { overview, type PageLink, pageGroups } from './pages'
 import { ProjectChoice } from './project-choice'
 
@@ -59,6 +60,7 @@ export function Navigation() {
           <IconSettings size={16} stroke={1.6} />
           <span className="cut">{caller?.user || caller?.key_name || t.frame.pages.settings}</span>
         </Link>
+        <Guide />
         <SchemeButton />
       </div>
     </>

@@ -2,6 +2,7 @@ import { Button } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { api, type Schema, unwrap } from '../api/client'
 import { usePermissions } from '../api/me'
+import { nodes, vms, workshops } from '../api/queries'
 import { act } from '../parts/act'
 import { clock, moment } from '../parts/format'
 import { Listing } from '../parts/listing'
@@ -11,12 +12,13 @@ import type { Column } from '../parts/table'
 import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
+import { sentence } from './audit/sentence'
 
 type Line = Schema<'AuditRecord'>
 
 const who = (record: Line) => record.user || record.key_name || (record.key === 'local' ? t.audit.root : record.key) || '–'
 
-const columns: Column<Line>[] = [
+const columns = (names: Map<string, string>): Column<Line>[] => [
   {
     name: t.audit.time,
     width: '150px',
@@ -27,8 +29,10 @@ const columns: Column<Line>[] = [
     ),
   },
   { name: t.audit.actor, width: '16%', cell: who },
-  { name: t.audit.operation, cell: record => <code>{record.operation}</code> },
-  { name: t.audit.resource, width: '20%', phone: 'hide', cell: record => record.made || record.on || '' },
+  {
+    name: t.audit.operation,
+    cell: record => <span title={[record.operation, record.on, record.made].join(' ')}>{sentence(record, names)}</span>,
+  },
   {
     name: t.audit.outcome,
     width: '22%',
@@ -49,6 +53,8 @@ const verify = () =>
 
 export function Audit() {
   const can = usePermissions()
+  const lists = [useQuery(vms).data, useQuery(workshops).data, useQuery({ ...nodes, enabled: can.viewCluster }).data]
+  const names = new Map(lists.flatMap(list => list?.map(item => [item.id, item.name] as const) ?? []))
   const outcome = usePageSearch().outcome
   const found = useQuery({
     queryKey: ['audit', outcome ?? ''],
@@ -62,9 +68,18 @@ export function Audit() {
     <Listing
       title={t.audit.title}
       from={found}
-      columns={columns}
+      columns={columns(names)}
       id={item => String(item.line)}
-      texts={item => [who(item), item.operation, item.on, item.made, item.reason, item.client, item.project]}
+      texts={item => [
+        who(item),
+        sentence(item, names),
+        item.operation,
+        item.on,
+        item.made,
+        item.reason,
+        item.client,
+        item.project,
+      ]}
       filters={
         <Choices
           name={t.audit.outcome}

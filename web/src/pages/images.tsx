@@ -1,8 +1,8 @@
 import { Button } from '@mantine/core'
-import { IconTrash } from '@tabler/icons-react'
+import { IconDownload, IconTrash } from '@tabler/icons-react'
 import { useQuery } from '@tanstack/react-query'
 import { useNavigate } from '@tanstack/react-router'
-import { api, forProject, type Schema, unwrap } from '../api/client'
+import { api, apiUrl, forProject, type Schema, unwrap } from '../api/client'
 import { usePermissions } from '../api/me'
 import { images } from '../api/queries'
 import { RelativeTime } from '../parts/age'
@@ -22,7 +22,7 @@ const columns: Column<Image>[] = [
   { name: t.images.name, cell: image => image.name, order: image => image.name },
   {
     name: t.images.state,
-    width: '40%',
+    width: '30%',
     phone: 'side',
     order: image => image.state,
     cell: image => (
@@ -34,6 +34,11 @@ const columns: Column<Image>[] = [
             : undefined}
       </State>
     ),
+  },
+  {
+    name: t.images.type,
+    width: '110px',
+    cell: image => (image.kind ? t.images.iso : image.firmware?.startsWith('uefi') ? t.images.uefiDisk : t.images.disk),
   },
   {
     name: t.images.size,
@@ -89,19 +94,32 @@ export function Images() {
       rowActions={
         can.use
           ? item => (
-              <button
-                type="button"
-                className="icon"
-                aria-label={`${t.images.remove} ${item.name}`}
-                title={t.images.remove}
-                onClick={() => remove(item)}
-              >
-                <IconTrash size={15} />
-              </button>
+              <>
+                {item.state === 'ready' && (
+                  <a
+                    className="icon"
+                    download
+                    href={apiUrl(`/v1/images/${item.name}/export`, { project: item.project })}
+                    aria-label={`${t.images.export} ${item.name}`}
+                    title={t.images.export}
+                  >
+                    <IconDownload size={15} />
+                  </a>
+                )}
+                <button
+                  type="button"
+                  className="icon"
+                  aria-label={`${t.images.remove} ${item.name}`}
+                  title={t.images.remove}
+                  onClick={() => remove(item)}
+                >
+                  <IconTrash size={15} />
+                </button>
+              </>
             )
           : undefined
       }
-      empty={<Empty title={t.images.none} hint={t.images.noneHint} command={t.images.command} />}
+      empty={<Empty title={t.images.none} hint={t.images.noneHint} command={t.images.command} create={can.use && t.images.add} />}
     >
       {search.new && <AddImage close={() => open(undefined)} />}
     </Listing>

@@ -21,7 +21,14 @@ export function Keys() {
       texts={item => [item.name, item.id, item.hint, item.role, item.user]}
       actions={<Button onClick={() => open('key')}>{t.keys.create}</Button>}
       rowActions={item => <RevokeButton of={item} />}
-      empty={<Empty title={t.keys.none} hint={t.keys.noneHint} command="cloister key create agents --role sandboxes" />}
+      empty={
+        <Empty
+          title={t.keys.none}
+          hint={t.keys.noneHint}
+          create={t.keys.create}
+          command="cloister key create agents --role sandboxes"
+        />
+      }
     >
       {search.new && <NewKey close={() => open(undefined)} />}
     </Listing>

@@ -59,7 +59,12 @@ export function Networks() {
       <Load from={found}>
         {all =>
           all.length === 0 ? (
-            <Empty title={t.networks.none} hint={t.networks.noneHint} command={t.networks.command} />
+            <Empty
+              title={t.networks.none}
+              hint={t.networks.noneHint}
+              command={t.networks.command}
+              create={can.use && t.networks.create}
+            />
           ) : (
             <div className="panels">
               {all

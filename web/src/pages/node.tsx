@@ -9,7 +9,7 @@ import { act } from '../parts/act'
 import { RelativeTime } from '../parts/age'
 import { confirmAction } from '../parts/confirm'
 import { Copied } from '../parts/copy'
-import { cores, percent, shell, size } from '../parts/format'
+import { cores, shell, size } from '../parts/format'
 import { Load } from '../parts/load'
 import { Empty } from '../parts/message'
 import { Facts, Labels, Meter, Page, Panel } from '../parts/page'
@@ -18,6 +18,7 @@ import { Timeline } from '../parts/timeline'
 import { t } from '../text'
 import { Capacity } from './node/capacity'
 import { CordonForm, DrainForm, LabelForm, TaintForm } from './node/forms'
+import Utilization from './node/utilization'
 
 type Node = Schema<'Node'>
 
@@ -104,11 +105,27 @@ function Details({ node }: { node: Node }) {
   return (
     <div className="panels">
       {node.drain && <Drain node={node} />}
-      <Panel title={t.nodes.used}>
-        <Use node={node} />
+      <Utilization node={node.id} />
+      <Panel
+        title={t.vms.title}
+        side={
+          <Link className="link" to="/vms" search={{ node: node.id }}>
+            {t.nodes.showVMs}
+          </Link>
+        }
+      >
+        <Facts
+          of={[
+            [t.nodes.vms, node.vms ?? 0],
+            [
+              t.nodes.vmMemory,
+              t.parts.of(size(node.vm_memory_bytes ?? 0), size(node.vm_memory_limit_bytes ?? node.capacity.memory_bytes)),
+            ],
+          ]}
+        />
       </Panel>
       <Panel
-        title={t.nodes.sandboxes}
+        title={t.overview.capacity}
         side={
           <Link className="link" to="/sandboxes" search={{ node: node.id }}>
             {t.nodes.show}
@@ -153,25 +170,6 @@ function Details({ node }: { node: Node }) {
         </Panel>
       )}
     </div>
-  )
-}
-
-function Use({ node }: { node: Node }) {
-  const rows = [
-    { name: t.nodes.cpu, part: node.used_cpu, all: cores(node.machine.milli_cpu) },
-    { name: t.nodes.memory, part: node.used_memory, all: size(node.machine.memory_bytes) },
-    { name: t.nodes.disk, part: node.used_disk, all: size(node.machine.disk_bytes) },
-  ]
-  return (
-    <ul className="usage-bars">
-      {rows.map(row => (
-        <li key={row.name}>
-          <span>{row.name}</span>
-          <span className="soft">{t.parts.of(percent(row.part), row.all)}</span>
-          <Meter name={row.name} used={row.part} of={1} />
-        </li>
-      ))}
-    </ul>
   )
 }
 

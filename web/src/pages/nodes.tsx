@@ -36,6 +36,7 @@ const columns: Column<Node>[] = [
     cell: node => node.sandboxes.toLocaleString(),
     order: node => node.sandboxes,
   },
+  { name: t.nodes.vms, width: '64px', number: true, phone: 'hide', cell: node => node.vms ?? 0, order: node => node.vms ?? 0 },
   {
     name: t.nodes.cpu,
     width: '116px',
@@ -58,7 +59,8 @@ const columns: Column<Node>[] = [
     order: node => node.used_disk,
   },
   { name: t.nodes.version, width: '90px', phone: 'below', cell: node => node.version },
-  { name: t.nodes.labels, width: '20%', phone: 'hide', cell: node => <Labels of={node.labels} own /> },
+  { name: t.nodes.address, width: '11%', phone: 'hide', cell: node => node.address?.replace(/:\d+$/, '') ?? '–' },
+  { name: t.nodes.labels, width: '10%', phone: 'hide', cell: node => <Labels of={node.labels} own /> },
 ]
 
 export function Nodes() {
@@ -80,7 +82,11 @@ export function Nodes() {
         ...Object.entries(item.labels ?? {}).map(pair => pair.join('=')),
       ]}
       actions={can.adminCluster && <Button onClick={() => setJoining(true)}>{t.nodes.add}</Button>}
-      empty={<Empty title={t.nodes.none} hint={t.nodes.noneHint} command="cloister token create" />}
+      empty={
+        <Empty title={t.nodes.none} hint={t.nodes.noneHint} command="cloister token create">
+          {can.adminCluster && <Button onClick={() => setJoining(true)}>{t.parts.addFirst}</Button>}
+        </Empty>
+      }
     >
       {joining && (
         <Suspense>

@@ -1,10 +1,11 @@
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
+import { lazy, Suspense } from 'react'
 import type { Schema } from '../api/client'
 import { usePermissions } from '../api/me'
 import { events, nodes, status, vms } from '../api/queries'
 import { Command } from '../parts/copy'
-import { cores, size, stateName } from '../parts/format'
+import { cores, percent, size, stateName } from '../parts/format'
 import { Load } from '../parts/load'
 import { Meter, Page, Panel } from '../parts/page'
 import { State } from '../parts/state'
@@ -13,7 +14,9 @@ import { t } from '../text'
 import { Attention } from './overview/attention'
 import '../styles/overview.css'
 
-/** The dashboard: workloads, free capacity and problems. */
+const Utilization = lazy(() => import('./node/utilization'))
+
+/** The dashboard: problems, measured use and workloads. */
 export function Overview() {
   const can = usePermissions()
   const found = useQuery(status)
@@ -24,12 +27,17 @@ export function Overview() {
         {now => (
           <div className="panels overview">
             <Attention status={now} />
+            {can.viewCluster && (
+              <Suspense>
+                <Utilization />
+                <Nodes />
+              </Suspense>
+            )}
             <Panel title={t.overview.sandboxes} side={<Total of={now.sandboxes} />}>
               <States of={now.sandboxes} to="/sandboxes" />
             </Panel>
             {can.view && <VMs />}
             {now.capacity.memory_bytes > 0 && <Capacity status={now} />}
-            {can.viewCluster && <Nodes />}
             {now.templates > 0 && Object.keys(now.sandboxes).length === 0 && can.adminCluster && (
               <Panel title={t.overview.first}>
                 <div className="form">
@@ -132,7 +140,7 @@ function Capacity({ status: { capacity, allocated } }: { status: Schema<'Status'
         {rows.map(row => (
           <li key={row.name}>
             <span>{row.name}</span>
-            <span className="soft">{t.overview.free(row.show(Math.max(0, row.all - row.used)), row.show(row.all))}</span>
+            <span className="soft">{t.parts.of(row.show(row.used), row.show(row.all))}</span>
             <Meter name={row.name} used={row.used} of={row.all} />
           </li>
         ))}
@@ -141,23 +149,37 @@ function Capacity({ status: { capacity, allocated } }: { status: Schema<'Status'
   )
 }
 
-/** Lists nodes with their allocated memory. */
+/** Lists the nodes with the highest memory use. */
 function Nodes() {
-  const all = useQuery(nodes).data
+  const all = useQuery({ ...nodes, refetchInterval: 15_000 }).data
   if (!all?.length) return null
+  const busiest = all.toSorted((a, b) => b.used_memory - a.used_memory).slice(0, 8)
   return (
-    <Panel title={t.overview.nodes} side={<span className="soft">{all.length}</span>}>
-      <ul className="usage-bars">
-        {all.slice(0, 12).map(item => (
-          <li key={item.id}>
-            <Link to={`/nodes/${item.id}`}>
-              <State is={item.state}>{item.name}</State>
-            </Link>
-            <span className="soft">{item.sandboxes.toLocaleString()}</span>
-            <Meter name={item.name} used={item.allocated.memory_bytes} of={item.capacity.memory_bytes} />
-          </li>
-        ))}
+    <Panel title={t.overview.nodes} wide side={<span className="soft">{t.parts.rows(busiest.length, all.length)}</span>}>
+      <ul className="node-usage">
+        {all
+          .filter(item => busiest.includes(item))
+          .map(item => (
+            <li key={item.id}>
+              <Link to={`/nodes/${item.id}`}>
+                <State is={item.state}>{item.name}</State>
+                <span className="soft small">{t.overview.workloads(item.sandboxes, item.vms ?? 0)}</span>
+              </Link>
+              <Share name={t.nodes.cpu} part={item.used_cpu} total={cores(item.machine.milli_cpu)} />
+              <Share name={t.nodes.memory} part={item.used_memory} total={size(item.machine.memory_bytes)} />
+              <Share name={t.nodes.disk} part={item.used_disk} total={size(item.machine.disk_bytes)} />
+            </li>
+          ))}
       </ul>
     </Panel>
+  )
+}
+
+function Share({ name, part, total }: { name: string; part: number; total: string }) {
+  return (
+    <div>
+      <span className="soft small">{`${name}: ${t.parts.of(percent(part), total)}`}</span>
+      <Meter name={name} used={part} of={1} />
+    </div>
   )
 }

@@ -81,7 +81,12 @@ export function Sandboxes() {
             filtered ? (
               <NoMatch />
             ) : (
-              <Empty title={t.sandboxes.none} hint={t.sandboxes.noneHint} command="cloister sandbox create" />
+              <Empty
+                title={t.sandboxes.none}
+                hint={t.sandboxes.noneHint}
+                create={can.use && t.sandboxes.create}
+                command="cloister sandbox create"
+              />
             )
           }
         />
@@ -142,7 +147,7 @@ function useColumns(): Column<Sandbox>[] {
   const name = useNodeNames()
   const every = useProject() === everyProject
   return [
-    { name: t.sandboxes.id, width: '190px', cell: row => <code>{row.id}</code> },
+    { name: t.sandboxes.id, width: '190px', cell: row => row.metadata?.['cloister.dev/name'] ?? <code>{row.id}</code> },
     { name: t.sandboxes.state, width: '104px', phone: 'side', cell: row => <State is={row.state} /> },
     {
       name: t.sandboxes.template,

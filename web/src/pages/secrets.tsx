@@ -78,7 +78,11 @@ export function Secrets() {
                 />
               )
             }
-            empty={<Empty title={t.secrets.none} hint={t.secrets.text} command={t.secrets.command} />}
+            empty={
+              <Empty title={t.secrets.none} hint={t.secrets.text} command={t.secrets.command}>
+                {can.use && <Button onClick={() => setForm({})}>{t.parts.addFirst}</Button>}
+              </Empty>
+            }
           />
         )}
       </Load>

@@ -10,13 +10,13 @@ import { RelativeTime } from '../parts/age'
 import { size } from '../parts/format'
 import { Listing } from '../parts/listing'
 import { Empty } from '../parts/message'
-import { State } from '../parts/state'
 import type { Column } from '../parts/table'
 import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { power, powerAll, remove, removeAll, type VM } from './vm/actions'
 import { Screens } from './vm/screens'
+import { VMState } from './vm/state'
 
 const NewVM = lazy(() => import('./vm/new'))
 
@@ -29,18 +29,20 @@ export function VMs() {
   const open = (what: string | undefined) => void navigate({ to: '.', search: (old: object) => ({ ...old, new: what }) } as never)
   const columns: Column<VM>[] = [
     { name: t.vms.name, cell: item => item.name, order: item => item.name },
-    { name: t.vms.state, width: '120px', phone: 'side', cell: item => <State is={item.state} />, order: item => item.state },
-    { name: t.vms.image, width: '16%', cell: item => item.image, order: item => item.image },
+    { name: t.vms.state, width: '104px', phone: 'side', cell: item => <VMState vm={item} />, order: item => item.state },
+    { name: t.vms.image, width: '10%', cell: item => item.image || item.isos?.[0], order: item => item.image },
+    { name: t.vms.address, width: '12%', phone: 'hide', cell: item => item.network_address ?? item.addresses?.[0] ?? '–' },
+    { name: t.vms.owner, width: '8%', phone: 'hide', cell: item => item.owner ?? '–', order: item => item.owner ?? '' },
     {
       name: t.vms.node,
-      width: '14%',
+      width: '9%',
       cell: item => (item.node_id ? node(item.node_id) : '–'),
       order: item => node(item.node_id ?? ''),
     },
-    { name: t.vms.cpus, width: '92px', number: true, phone: 'hide', cell: item => item.cpus, order: item => item.cpus },
+    { name: t.vms.cpus, width: '68px', number: true, phone: 'hide', cell: item => item.cpus, order: item => item.cpus },
     {
       name: t.vms.memory,
-      width: '92px',
+      width: '84px',
       number: true,
       phone: 'hide',
       cell: item => size(item.memory_bytes),
@@ -48,7 +50,7 @@ export function VMs() {
     },
     {
       name: t.vms.disk,
-      width: '92px',
+      width: '84px',
       number: true,
       phone: 'hide',
       cell: item => size(item.disk_bytes),
@@ -56,7 +58,7 @@ export function VMs() {
     },
     {
       name: t.vms.createdAt,
-      width: '120px',
+      width: '104px',
       number: true,
       cell: item => <RelativeTime at={item.created_at} />,
       order: item => item.created_at,
@@ -70,7 +72,16 @@ export function VMs() {
       columns={columns}
       id={item => item.id}
       to={item => ({ to: `/vms/${item.id}` })}
-      texts={item => [item.name, item.id, item.image, item.state, node(item.node_id ?? ''), item.created_by]}
+      texts={item => [
+        item.name,
+        item.id,
+        item.image,
+        item.state,
+        node(item.node_id ?? ''),
+        item.created_by,
+        item.owner,
+        item.network_address,
+      ]}
       keep={item => (!search.state || item.state === search.state) && (!search.node || item.node_id === search.node)}
       filters={
         <>
@@ -95,11 +106,7 @@ export function VMs() {
       rowActions={can.use ? item => <Actions vm={item} /> : undefined}
       bulkActions={can.use ? (all, clear) => <BulkActions of={all} clear={clear} /> : undefined}
       empty={
-        <Empty
-          title={t.vms.none}
-          hint={t.vms.noneHint}
-          command="cloister image add debian https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-amd64.qcow2"
-        />
+        <Empty title={t.vms.none} hint={t.vms.noneHint} command="cloister image add debian-12" create={can.use && t.vms.create} />
       }
     >
       {search.new && (

@@ -117,7 +117,14 @@ function All() {
               )
           : undefined
       }
-      empty={<Empty title={t.volumes.none} hint={t.volumes.noneHint} command={t.volumes.command} />}
+      empty={
+        <Empty
+          title={t.volumes.none}
+          hint={t.volumes.noneHint}
+          command={t.volumes.command}
+          create={can.use && t.volumes.create}
+        />
+      }
     >
       {doing?.what === 'resize' && <ResizeForm volume={doing.to} close={done} />}
       {doing?.what === 'copy' && <CopyForm volume={doing.to} close={done} />}

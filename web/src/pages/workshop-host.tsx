@@ -10,7 +10,7 @@ import { act, useAct } from '../parts/act'
 import { RelativeTime, useNow } from '../parts/age'
 import { confirmAction } from '../parts/confirm'
 import { Form } from '../parts/form'
-import { shell, span } from '../parts/format'
+import { localMinute, shell, span } from '../parts/format'
 import { parseNumber } from '../parts/input'
 import { Empty, Failed, Skeleton } from '../parts/message'
 import { Page } from '../parts/page'
@@ -19,9 +19,11 @@ import { type Column, Table } from '../parts/table'
 import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
+import { instructionsField } from './workshop/instructions'
 import { Invite, Links } from './workshop/links'
 import { nameOf } from './workshop/name'
 import { WorkshopScreens } from './workshop/screens'
+import { Collect, HandOut } from './workshop/transfer'
 import { sourceOf } from './workshops'
 import '../styles/workshop.css'
 
@@ -45,7 +47,7 @@ export function WorkshopHost() {
   const ended = Date.parse(item.deadline) <= Math.max(now, Date.now())
   return (
     <Page
-      title={item.name}
+      title={item.title || item.name}
       from={<Link to="/workshops">{t.workshops.title}</Link>}
       beside={<span className="soft cut">{sourceOf(item)}</span>}
       actions={can.use && <Actions workshop={item} />}
@@ -109,10 +111,11 @@ const columns: Column<Participant>[] = [
 const hour = 3600_000
 const soon = 15 * 60
 
-/** Extends the deadline by an hour, counted from now if it has already passed. */
-function extend(workshop: Workshop) {
-  const from = Math.max(Date.now(), new Date(workshop.deadline).getTime())
-  const deadline = new Date(from + hour).toISOString()
+/** Returns an hour after the deadline, or after now if the deadline has passed. */
+const hourLater = (workshop: Workshop) => new Date(Math.max(Date.now(), Date.parse(workshop.deadline)) + hour)
+
+function extend(workshop: Workshop, until = hourLater(workshop)) {
+  const deadline = until.toISOString()
   return {
     done: t.workshops.extended(workshop.name),
     command: shell`cloister workshop extend ${workshop.name} ${deadline}`,
@@ -149,8 +152,7 @@ function End({ workshop, canExtend }: { workshop: Workshop; canExtend: boolean }
 
 function Actions({ workshop }: { workshop: Workshop }) {
   const navigate = useNavigate()
-  const [busy, run] = useAct()
-  const [open, setOpen] = useState<'invite' | 'change'>()
+  const [open, setOpen] = useState<'invite' | 'change' | 'deadline' | 'handOut' | 'collect'>()
   const [created, setCreated] = useState<Schema<'Invitation'>[]>()
   const at = { params: { path: { id: workshop.id } }, ...forProject(workshop) }
   const close = () => setOpen(undefined)
@@ -176,17 +178,20 @@ function Actions({ workshop }: { workshop: Workshop }) {
     })
   return (
     <>
-      <Button variant="default" loading={busy} onClick={() => void run(extend(workshop))}>
-        {t.workshops.extend}
+      <Button variant="default" onClick={() => setOpen('handOut')}>
+        {t.workshops.handOut}
       </Button>
-      <Button variant="default" onClick={() => setOpen('invite')}>
-        {t.workshops.invite}
+      <Button variant="default" onClick={() => setOpen('collect')}>
+        {t.workshops.collect}
       </Button>
       <Menu position="bottom-end" shadow="md" width={220}>
         <Menu.Target>
           <Button variant="default">{t.parts.more}</Button>
         </Menu.Target>
         <Menu.Dropdown>
+          <Menu.Item onClick={() => setOpen('invite')}>{t.workshops.invite}</Menu.Item>
+          <Menu.Item onClick={() => void act(extend(workshop))}>{t.workshops.extend}</Menu.Item>
+          <Menu.Item onClick={() => setOpen('deadline')}>{t.workshops.changeDeadline}</Menu.Item>
           <Menu.Item onClick={() => void relink()}>{t.workshops.linkForAll}</Menu.Item>
           <Menu.Item onClick={() => setOpen('change')}>{t.workshops.change}</Menu.Item>
           <Menu.Item onClick={end}>{t.workshops.delete}</Menu.Item>
@@ -194,10 +199,30 @@ function Actions({ workshop }: { workshop: Workshop }) {
       </Menu>
       {open === 'invite' && <Invite workshop={workshop} created={setCreated} close={close} />}
       {open === 'change' && <Change workshop={workshop} close={close} />}
+      {open === 'deadline' && <Deadline workshop={workshop} close={close} />}
+      {open === 'handOut' && <HandOut workshop={workshop} close={close} />}
+      {open === 'collect' && <Collect workshop={workshop} close={close} />}
       {created && (
         <Links of={created} title={t.workshops.links(workshop.name)} file={workshop.name} close={() => setCreated(undefined)} />
       )}
     </>
+  )
+}
+
+function Deadline({ workshop, close }: { workshop: Workshop; close: () => void }) {
+  return (
+    <Form
+      title={t.workshops.changeDeadline}
+      verb={t.workshops.save}
+      fields={[
+        { name: 'until', label: t.workshops.until, kind: 'moment', value: localMinute(hourLater(workshop)), required: true },
+      ]}
+      command={values => shell`cloister workshop extend ${workshop.name} ${values.until ?? ''}`}
+      run={values => extend(workshop, new Date(values.until ?? '')).run()}
+      done={t.workshops.changed(workshop.name)}
+      kinds={['workshops']}
+      close={close}
+    />
   )
 }
 
@@ -207,22 +232,19 @@ function Change({ workshop, close }: { workshop: Workshop; close: () => void }) 
       title={t.workshops.changeTitle(workshop.name)}
       verb={t.workshops.save}
       fields={[
-        {
-          name: 'task',
-          label: t.workshops.instructions,
-          hint: t.workshops.instructionsHint,
-          kind: 'lines',
-          value: workshop.instructions,
-        },
+        { name: 'title', label: t.workshops.displayTitle, value: workshop.title },
+        instructionsField(workshop.instructions),
         { name: 'places', label: t.workshops.seats, value: String(workshop.places) },
       ]}
-      command={values => shell`cloister workshop change ${workshop.name} --seats ${values.places ?? ''} --instructions task.md`}
+      command={values =>
+        shell`cloister workshop change ${workshop.name} --title ${values.title ?? ''} --seats ${values.places ?? ''} --instructions task.md`
+      }
       run={values =>
         unwrap(
           api.PATCH('/v1/workshops/{id}', {
             params: { path: { id: workshop.id } },
             ...forProject(workshop),
-            body: { instructions: values.task ?? '', places: parseNumber(values.places ?? '') },
+            body: { title: values.title, instructions: values.task ?? '', places: parseNumber(values.places ?? '') },
           }),
         )
       }

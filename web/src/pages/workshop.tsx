@@ -3,7 +3,8 @@ import { useQuery } from '@tanstack/react-query'
 import { type FormEvent, useCallback, useEffect, useState } from 'react'
 import { ApiError } from '../api/client'
 import { queries } from '../api/queries'
-import { join, type Seat, seat } from '../api/seat'
+import { join, preview, type Seat, seat } from '../api/seat'
+import { moment } from '../parts/format'
 import { Logo } from '../parts/logo'
 import { Empty, Failed, Skeleton } from '../parts/message'
 import { t } from '../text'
@@ -50,7 +51,7 @@ function Entrance({ link: { id, token }, entered }: { link: Link; entered: () =>
     },
     [id, token, other, entered],
   )
-  if (token.startsWith(own)) return <Join own enter={enter} />
+  if (token.startsWith(own)) return <Join own link={{ id, token }} enter={enter} />
   if (found.isPending) return <Skeleton />
   const rejected = found.error instanceof ApiError && (found.error.status === 401 || found.error.status === 403)
   if (found.data && !rejected && !other)
@@ -59,8 +60,8 @@ function Entrance({ link: { id, token }, entered }: { link: Link; entered: () =>
     ) : (
       <Environment seat={found.data} />
     )
-  if (token) return <Join enter={enter} />
-  if (rejected) return <Closed was={found.data?.workshop} />
+  if (token) return <Join link={{ id, token }} enter={enter} />
+  if (rejected) return <Closed was={found.data?.title ?? found.data?.workshop} />
   return <Failed error={found.error as Error} retry={() => void found.refetch()} />
 }
 
@@ -68,7 +69,7 @@ function Entrance({ link: { id, token }, entered }: { link: Link; entered: () =>
 function AlreadyJoined({ seat, enter, other }: { seat: Seat; enter: () => void; other: () => void }) {
   return (
     <main className="login">
-      <h1>{seat.workshop}</h1>
+      <h1>{seat.title || seat.workshop}</h1>
       <p className="soft">{seat.name ? t.workshop.alreadyJoinedAs(seat.name) : t.workshop.alreadyJoined}</p>
       <Button size="sm" onClick={enter}>
         {t.workshop.resume}
@@ -91,7 +92,8 @@ function Closed({ was }: { was?: string }) {
   )
 }
 
-function Join({ own: mine, enter }: { own?: boolean; enter: (name: string) => Promise<void> }) {
+function Join({ own: mine, link, enter }: { own?: boolean; link: Link; enter: (name: string) => Promise<void> }) {
+  const { data: about, error: rejected } = useQuery(preview(link.id, link.token))
   const [busy, setBusy] = useState(false)
   const [error, setError] = useState('')
   const submit = useCallback(
@@ -111,9 +113,13 @@ function Join({ own: mine, enter }: { own?: boolean; enter: (name: string) => Pr
   useEffect(() => {
     if (mine) void submit('')
   }, [])
+  if (rejected instanceof ApiError && rejected.status === 403) return <Closed />
+  if (about && !mine && Date.parse(about.deadline) <= Date.now()) return <Closed was={about.title} />
   return (
     <main className="login">
-      <h1>{t.workshop.title}</h1>
+      <Logo size={36} />
+      <h1>{about?.title ?? t.workshop.title}</h1>
+      {about && <p>{t.workshop.openUntil(moment(about.deadline))}</p>}
       <p className="soft" role="status">
         {busy ? t.workshop.creating : mine ? t.workshop.ownText : t.workshop.joinText}
       </p>

@@ -4,16 +4,18 @@ import { useNavigate } from '@tanstack/react-router'
 import { useState } from 'react'
 import { api, type Schema, unwrap } from '../api/client'
 import { usePermissions } from '../api/me'
-import { images, templates, workshops } from '../api/queries'
+import { images, snapshots, templates, workshops } from '../api/queries'
 import { RelativeTime } from '../parts/age'
 import { Form, type Values } from '../parts/form'
-import { quote } from '../parts/format'
-import { parseNumber, parseSize } from '../parts/input'
+import { flag, localMinute, quote } from '../parts/format'
+import { plainName, sizeArgument } from '../parts/input'
 import { Listing } from '../parts/listing'
 import { Empty } from '../parts/message'
 import type { Column } from '../parts/table'
 import { usePageSearch } from '../search'
 import { t } from '../text'
+import { Fit, planOf } from './workshop/fit'
+import { instructionsField } from './workshop/instructions'
 import { Links, peopleField } from './workshop/links'
 import { parsePeople } from './workshop/people'
 
@@ -22,18 +24,22 @@ type Workshop = Schema<'Workshop'>
 export const sourceOf = (workshop: Workshop) =>
   workshop.image ? t.workshops.image(workshop.image) : t.workshops.template(workshop.template ?? 'base')
 
-const pad = (value: number) => String(value).padStart(2, '0')
+/** Derives a workshop's name from its title: "Python 101" becomes python-101. */
+const nameOf = (values: Values) =>
+  values.name?.trim() ||
+  plainName(values.title ?? '')
+    .replace(/[^a-z0-9]+/g, '-')
+    .slice(0, 40)
+    .replace(/^-|-$/g, '')
 
-/** Formats a date in local time, for datetime-local inputs and the CLI. */
-const written = (at: Date) =>
-  `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())}T${pad(at.getHours())}:${pad(at.getMinutes())}`
+const isVM = (values: Values) => !!values.from?.startsWith('image ')
 
 /** Returns 17:00 today or tomorrow, when most courses end. */
 function afternoon(): string {
   const at = new Date()
   at.setHours(17, 0, 0, 0)
   if (at.getTime() < Date.now() + 3600_000) at.setDate(at.getDate() + 1)
-  return written(at)
+  return localMinute(at)
 }
 
 const deadlineOf = (values: Values) =>
@@ -45,7 +51,12 @@ const untilOf = (values: Values) => (values.length === atTime ? (values.until ??
 const atTime = 'at'
 
 const columns: Column<Workshop>[] = [
-  { name: t.workshops.name, cell: workshop => workshop.name, order: workshop => workshop.name },
+  {
+    name: t.workshops.name,
+    cell: workshop => workshop.title || workshop.name,
+    order: workshop => workshop.title || workshop.name,
+  },
+  { name: t.vms.owner, width: '14%', phone: 'hide', cell: workshop => workshop.owner ?? '–' },
   { name: t.workshops.sourceColumn, width: '24%', phone: 'hide', cell: sourceOf },
   {
     name: t.workshops.joined,
@@ -76,12 +87,13 @@ export function Workshops() {
       columns={columns}
       id={item => item.id}
       to={item => ({ to: `/workshops/${item.id}` }) as never}
-      texts={item => [item.name, item.template, item.image]}
+      texts={item => [item.name, item.title, item.owner, item.template, item.image]}
       actions={can.use && <Button onClick={() => open('workshop')}>{t.workshops.create}</Button>}
       empty={
         <Empty
           title={t.workshops.none}
           hint={t.workshops.noneHint}
+          create={can.use && t.workshops.create}
           command="cloister workshop create python --seats 30 --until 17:00"
         />
       }
@@ -96,6 +108,7 @@ function New({ close }: { close: () => void }) {
   const [created, setCreated] = useState<Schema<'CreatedWorkshop'>>()
   const boxes = useQuery(templates).data ?? []
   const disks = useQuery(images).data ?? []
+  const saved = useQuery(snapshots()).data ?? []
   if (created)
     return (
       <Links
@@ -110,8 +123,9 @@ function New({ close }: { close: () => void }) {
     ...names
       .toSorted((a, b) => Number(b === 'base') - Number(a === 'base'))
       .map((name): [string, string] => [`template ${name}`, t.workshops.template(name)]),
+    ...saved.map((item): [string, string] => [`template ${item.id}`, t.workshops.snapshot(item.names?.[0] ?? item.id)]),
     ...disks
-      .filter(item => item.state === 'ready')
+      .filter(item => item.state === 'ready' && item.kind !== 'iso')
       .map((item): [string, string] => [`image ${item.name}`, t.workshops.image(item.name)]),
   ]
   return (
@@ -119,7 +133,8 @@ function New({ close }: { close: () => void }) {
       title={t.workshops.create}
       verb={t.workshops.createVerb}
       fields={[
-        { name: 'name', label: t.workshops.name, hint: t.workshops.nameHint, required: true },
+        { name: 'title', label: t.workshops.displayTitle, hint: t.workshops.titleHint, half: true },
+        { name: 'name', label: t.workshops.name, hint: t.workshops.nameHint, half: true },
         {
           name: 'from',
           label: t.workshops.source,
@@ -141,36 +156,44 @@ function New({ close }: { close: () => void }) {
           required: true,
           when: values => values.length === atTime,
         },
-        { name: 'cpus', label: t.workshops.cpus, value: '2', when: values => !!values.from?.startsWith('image ') },
-        { name: 'memory', label: t.workshops.memory, value: '2GiB', when: values => !!values.from?.startsWith('image ') },
-        { name: 'places', label: t.workshops.seats, hint: t.workshops.seatsHint },
+        { name: 'cpus', label: t.workshops.cpus, value: '2', half: true, when: isVM },
+        { name: 'memory', label: t.workshops.memory, value: '2GiB', half: true, when: isVM },
         peopleField(t.workshops.participantsHint),
-        { name: 'task', label: t.workshops.instructions, hint: t.workshops.instructionsHint, kind: 'lines' },
+        { name: 'places', label: t.workshops.seats, hint: t.workshops.seatsHint, below: values => <Fit values={values} /> },
+        instructionsField(),
+        { name: 'userData', label: t.vms.userData, kind: 'lines', when: isVM },
       ]}
       command={values => {
         const [kind = '', name = ''] = (values.from ?? '').split(' ')
-        return (
-          `cloister workshop create ${quote(values.name || 'NAME')}${name && name !== 'base' ? ` --${kind} ${quote(name)}` : ''}` +
-          `${values.places ? ` --seats ${quote(values.places)}` : ''}${values.people?.trim() ? ' --roster people.csv' : ''}` +
-          `${values.task?.trim() ? ' --instructions task.md' : ''} --until ${untilOf(values)}`
-        )
+        const vm =
+          flag('cpus', values.cpus, '2') +
+          flag('memory', sizeArgument(values.memory ?? ''), '2GiB') +
+          flag('user-data', values.userData && 'user-data.yaml')
+        return [
+          `cloister workshop create ${quote(nameOf(values) || 'NAME')}`,
+          flag('title', values.title),
+          isVM(values) ? flag(kind, name) + vm : flag(kind, name, 'base'),
+          flag('seats', values.places),
+          flag('roster', values.people?.trim() && 'people.csv'),
+          flag('instructions', values.task?.trim() && 'task.md'),
+          flag('until', untilOf(values)),
+        ].join('')
       }}
-      run={values => {
-        const [kind = 'template', name = 'base'] = (values.from || 'template base').split(' ')
-        return unwrap(
+      run={values =>
+        unwrap(
           api.POST('/v1/workshops', {
             body: {
-              name: values.name?.trim() ?? '',
-              [kind]: name,
-              ...(kind === 'image' && { cpus: parseNumber(values.cpus ?? ''), memory_bytes: parseSize(values.memory ?? '') }),
-              places: parseNumber(values.places ?? ''),
+              ...planOf(values),
+              name: nameOf(values),
+              title: values.title?.trim(),
               deadline: deadlineOf(values).toISOString(),
               instructions: values.task || undefined,
+              user_data: isVM(values) ? values.userData : undefined,
               people: parsePeople(values.people),
             },
           }),
         )
-      }}
+      }
       done={item => t.workshops.created(item.name)}
       kinds={['workshops']}
       after={item => {

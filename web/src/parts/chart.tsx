@@ -28,8 +28,18 @@ function resolveColor(name: string): string {
 }
 
 /** Formats x-axis ticks in local time. */
-const hours = (_: uPlot, all: number[]) =>
-  all.map(at => new Date(at * 1000).toLocaleTimeString(undefined, { hour: '2-digit', minute: '2-digit', hour12: false }))
+function hours(_: uPlot, all: number[]) {
+  const second = all.some(at => at % 60) ? '2-digit' : undefined
+  return all.map(at =>
+    new Date(at * 1000).toLocaleTimeString(undefined, { hour: '2-digit', minute: '2-digit', second, hour12: false }),
+  )
+}
+
+/** Spans at least a minute, so that the first samples get a meaningful axis. */
+function timeRange(times: ArrayLike<number>): [number, number] {
+  const last = times[times.length - 1] ?? 0
+  return [Math.min(times[0] ?? 0, last - 60), last]
+}
 
 const steps = Array.from({ length: 50 }, (_, at) => 2 ** at)
 
@@ -54,13 +64,21 @@ export function Chart({ name, times, values, limit, format, binary }: Props) {
           height: 160,
           legend: { show: false },
           cursor: { y: false, points: { size: 6 } },
-          scales: { y: { range: (_, __, max) => [0, Math.max(limit ?? 0, max * 1.1, Number.MIN_VALUE)] } },
+          scales: {
+            x: { range: self => timeRange(self.data[0]) },
+            y: { range: (_, __, max) => [0, Math.max(limit ?? 0, max * 1.1, Number.MIN_VALUE)] },
+          },
           series: [
             {},
-            { stroke: ink, width: 1.5, fill: ink.replace('rgb(', 'rgba(').replace(')', ', 0.1)'), points: { show: false } },
+            {
+              stroke: ink,
+              width: 1.5,
+              fill: ink.replace('rgb(', 'rgba(').replace(')', ', 0.1)'),
+              points: { show: self => self.data[0].length === 1 },
+            },
           ],
           axes: [
-            { ...axis, size: 28, values: hours },
+            { ...axis, size: 28, space: 70, values: hours },
             { ...axis, size: 62, incrs: binary ? steps : undefined, values: (_, all) => all.map(format) },
           ],
           hooks: { setCursor: [self => showCursorValue(self, box, format)] },

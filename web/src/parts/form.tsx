@@ -1,5 +1,5 @@
 import { Button, Checkbox, NativeSelect, Textarea, TextInput } from '@mantine/core'
-import { type ReactNode, useEffect, useRef, useState } from 'react'
+import { Fragment, type ReactNode, useEffect, useRef, useState } from 'react'
 import { t } from '../text'
 import { act } from './act'
 import { Dialog } from './dialog'
@@ -20,6 +20,8 @@ export type Field = {
   take?: (file: File) => Values
   /** For a directory: receives its files and returns values for this field and others. */
   takeAll?: (files: File[]) => Promise<Values>
+  /** Renders help that depends on the form's values, below the field. */
+  below?: (values: Values, set: (value: string) => void) => ReactNode
   required?: boolean
   /** Show the field only when this returns true. */
   when?: (values: Values) => boolean
@@ -95,13 +97,15 @@ export function Form<T>({ title, text, picture, verb, danger, fields, command, r
       {picture}
       {rowsOf(shown).map(row => {
         const inputs = row.map(item => (
-          <Input
-            key={item.name}
-            field={item}
-            first={item === shown[0]}
-            value={values[item.name] ?? ''}
-            set={(value, more) => set(item.name, value, more)}
-          />
+          <Fragment key={item.name}>
+            <Input
+              field={item}
+              first={item === shown[0]}
+              value={values[item.name] ?? ''}
+              set={(value, more) => set(item.name, value, more)}
+            />
+            {item.below?.(values, value => set(item.name, value))}
+          </Fragment>
         ))
         return inputs.length === 1 ? (
           inputs[0]

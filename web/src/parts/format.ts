@@ -64,3 +64,10 @@ export function quote(value: string | number): string {
   const text = String(value)
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }
+
+/** Formats a CLI flag with a leading space, or nothing for an empty or default value. */
+export const flag = (name: string, value: string | undefined, usual = '') =>
+  value && value !== usual ? ` --${name} ${quote(value)}` : ''
+
+/** Formats a date in local time, for datetime-local inputs and the CLI. */
+export const localMinute = (at: Date) => new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 16)

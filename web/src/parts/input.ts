@@ -84,3 +84,10 @@ export function userName(text: string): string {
     .replace(/[\s,]+/g, '.')
     .replace(/^\.+|\.+$/g, '')
 }
+
+/** Returns the non-empty lines of a text. */
+export const lines = (text: string | undefined) =>
+  (text ?? '')
+    .split(/\r?\n/)
+    .map(item => item.trim())
+    .filter(Boolean)

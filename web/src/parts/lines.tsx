@@ -30,7 +30,10 @@ export function Lines({ of: all }: { of: Schema<'LogEntry'>[] }) {
           <time dateTime={item.time} title={moment(item.time)}>
             {clock(item.time)}
           </time>
-          <span>{item.message}</span>
+          <span>
+            {item.message}
+            {item.fields?.cmd && `: ${item.fields.cmd} ${item.fields.args ?? ''}`}
+          </span>
         </div>
       ))}
     </div>

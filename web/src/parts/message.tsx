@@ -1,4 +1,5 @@
 import { Button } from '@mantine/core'
+import { Link } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
 import { isTransient } from '../api/client'
 import { t } from '../text'
@@ -9,11 +10,14 @@ export function Empty({
   title,
   hint,
   command,
+  create,
   children,
 }: {
   title: string
   hint?: string
   command?: string
+  /** The label of a button that opens the page's create dialog. */
+  create?: string | false
   children?: ReactNode
 }) {
   return (
@@ -23,6 +27,7 @@ export function Empty({
         {hint && <p className="soft">{hint}</p>}
       </div>
       {command && <Command text={command} />}
+      {create && <Button renderRoot={props => <Link {...props} to="." search={{ new: 'first' }} />}>{create}</Button>}
       {children}
     </div>
   )

@@ -6,3 +6,11 @@ export function saveText(name: string, text: string) {
   link.click()
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000) // the download has started by then
 }
+
+/** Starts a download that the browser streams to disk. */
+export function saveURL(url: string) {
+  const link = document.createElement('a')
+  link.href = url
+  link.download = ''
+  link.click()
+}

@@ -6,7 +6,7 @@ export type Size = { columns: number; rows: number }
 export type Phase = 'opening' | 'open' | 'lost' | 'ended'
 
 /** Returns the URL of a new terminal, or of an existing process. If fresh is true, the server should replay earlier output. */
-export type Address = (size: Size, process: number | undefined, fresh: boolean) => string
+export type Address = (size: Size, process: number | undefined, fresh: boolean) => string | Promise<string>
 
 type Line = {
   term: Terminal
@@ -82,9 +82,19 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
     exit(message.exit)
     phase('ended')
   }
+  const reopen = () => {
+    if (closed) return
+    phase('lost')
+    retryTimer = setTimeout(open, retryDelay)
+    retryDelay = Math.min(retryDelay * 1.6, 5000)
+  }
   const open = () => {
     if (!mirror) fit.fit()
-    socket = new WebSocket(webSocketUrl(address({ columns: term.cols, rows: term.rows }, process, fresh)))
+    void Promise.resolve(address({ columns: term.cols, rows: term.rows }, process, fresh)).then(attach, reopen)
+  }
+  const attach = (path: string) => {
+    if (closed) return
+    socket = new WebSocket(webSocketUrl(path))
     fresh = false
     socket.binaryType = 'arraybuffer'
     socket.onopen = () => {
@@ -98,9 +108,7 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
     socket.onclose = event => {
       if (closed) return
       if (event.code === 1000 && !serial && !mirror) return open() // the stored process has exited; start a new shell
-      phase('lost')
-      retryTimer = setTimeout(open, retryDelay)
-      retryDelay = Math.min(retryDelay * 1.6, 5000)
+      reopen()
     }
   }
   const show = (data: Uint8Array) => {

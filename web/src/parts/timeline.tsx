@@ -49,7 +49,7 @@ export function Timeline({ of: all, where }: { of: Event[]; where?: boolean }) {
   )
 }
 
-/** Shows an event's subject: a sandbox, a node or a named resource. */
+/** Shows an event's subject: a sandbox, a VM, a node or a named resource. */
 function Where({ of: event }: { of: Event }) {
   const name = useNodeNames()
   const can = usePermissions()
@@ -57,6 +57,12 @@ function Where({ of: event }: { of: Event }) {
     return (
       <Link to={`/sandboxes/${event.sandbox_id}`} search={{ tab: 'events' }} className="about cut">
         <code>{event.sandbox_id}</code>
+      </Link>
+    )
+  if (event.fields?.vm_id)
+    return (
+      <Link to={`/vms/${event.fields.vm_id}`} search={{ tab: 'events' }} className="about cut">
+        {event.fields.name}
       </Link>
     )
   if (event.node_id && can.viewCluster)

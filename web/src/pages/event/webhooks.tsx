@@ -114,7 +114,9 @@ export default function Webhooks() {
           title={t.events.noWebhooks}
           hint={t.events.webhooksHint}
           command="cloister webhook create https://example.org/events"
-        />
+        >
+          <Button onClick={() => setCreating(true)}>{t.parts.addFirst}</Button>
+        </Empty>
       }
     >
       {creating && (

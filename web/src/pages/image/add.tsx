@@ -1,3 +1,4 @@
+import { useQuery } from '@tanstack/react-query'
 import { useRef } from 'react'
 import { api, unwrap } from '../../api/client'
 import { upload } from '../../api/upload'
@@ -9,10 +10,11 @@ import { imageName } from './name'
 
 const kinds = ['images']
 
-const nameOf = (values: Values) => values.name?.trim() ?? ''
+const nameOf = (values: Values) => (values.from === 'catalog' ? values.catalog : values.name?.trim()) ?? ''
 
 function command(values: Values): string {
   const name = nameOf(values) || 'NAME'
+  if (values.from === 'catalog') return shell`cloister image add ${name}`
   if (values.from === 'debian') return shell`cloister image build ${name} --suite ${values.suite || 'bookworm'}`
   return shell`cloister image add ${name} ${(values.from === 'file' ? values.file : values.url) || 'FILE'}`
 }
@@ -39,12 +41,22 @@ function send(file: File, name: string, commandLine: string) {
 
 export function AddImage({ close }: { close: () => void }) {
   const file = useRef<File>(null)
+  const catalog = useQuery({ queryKey: ['catalog'], queryFn: ({ signal }) => unwrap(api.GET('/v1/image-catalog', { signal })) })
   return (
     <Form
       title={t.images.add}
       verb={t.images.add}
       fields={[
         { name: 'from', label: t.images.source, kind: 'choice', choices: Object.entries(t.images.sources) },
+        {
+          name: 'catalog',
+          label: t.images.system,
+          hint: t.images.systemHint,
+          kind: 'choice',
+          value: 'debian-12',
+          choices: catalog.data?.map(item => [item.name, item.title]),
+          when: values => values.from === 'catalog',
+        },
         {
           name: 'url',
           label: t.images.url,
@@ -73,11 +85,12 @@ export function AddImage({ close }: { close: () => void }) {
           required: true,
           when: values => values.from === 'debian',
         },
-        { name: 'name', label: t.images.name, value: 'debian', required: true },
+        { name: 'name', label: t.images.name, value: 'debian', required: true, when: values => values.from !== 'catalog' },
       ]}
       command={command}
       run={async values => {
         const name = nameOf(values)
+        if (values.from === 'catalog') return unwrap(api.POST('/v1/images', { body: { name, catalog: name } }))
         if (values.from !== 'file') {
           const of = values.from === 'debian' ? { debian: values.suite?.trim() } : { url: values.url?.trim() }
           return unwrap(api.POST('/v1/images', { body: { name, ...of } }))

@@ -4,7 +4,7 @@ import type { Schema } from '../../api/client'
 import { usePermissions } from '../../api/me'
 import { images, nodes, servers, templates, vms } from '../../api/queries'
 import { useNow } from '../../parts/age'
-import { span, stateName } from '../../parts/format'
+import { percent, span, stateName } from '../../parts/format'
 import { Panel } from '../../parts/page'
 import { State } from '../../parts/state'
 import { t } from '../../text'
@@ -66,6 +66,12 @@ function ofNode(node: Schema<'Node'>, now: number): Problem[] {
   const offlineSeconds = (now - new Date(node.last_seen_at).getTime()) / 1000
   if (node.state === 'down' || node.state === 'suspect')
     add('away', node.state === 'down' ? 'failed' : 'lost', t.overview.nodeDown(node.name, span(offlineSeconds), node.sandboxes))
+  else
+    for (const [name, part] of [
+      [t.nodes.cpu, node.used_cpu],
+      [t.nodes.memory, node.used_memory],
+    ] as const)
+      if (part >= 0.9) add(name, 'lost', t.overview.nodeBusy(node.name, name, percent(part)))
   if (node.disk_pressure) add('disk', 'lost', t.overview.nodeDisk(node.name, node.disk_pressure))
   if (node.drain?.stuck) add('drain', 'lost', t.overview.nodeStuck(node.name, node.drain.stuck))
   if (node.clock_ahead_seconds) add('clock', 'lost', t.overview.nodeClock(node.name, node.clock_ahead_seconds))

@@ -41,7 +41,7 @@ export default function Metrics({ id, sandbox }: { id: string; sandbox: Schema<'
   )
 }
 
-function Charts({ of: all }: { of: Schema<'Metric'>[] }) {
+export function Charts({ of: all }: { of: Schema<'Metric'>[] }) {
   const times = all.map(item => new Date(item.time).getTime() / 1000)
   const last = all.at(-1)
   return (

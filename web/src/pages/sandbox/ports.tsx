@@ -10,19 +10,21 @@ import { t } from '../../text'
 /** Limits the number of port links, because a guest can listen on every port. */
 const maxLinks = 24
 
+export type ProxyAddress = { proxy_url?: string; domain?: string }
+
 /** Prefers the sandbox's own host name: in the path form, all sandboxes share one origin. */
-function portURL(cluster: Schema<'Status'> | undefined, id: string, port: number | string) {
+function portURL(cluster: ProxyAddress | undefined, id: string, port: number | string) {
   const proxy = cluster?.proxy_url ?? ''
   const [, scheme, proxyPort = ''] = /^(https?):\/\/[^/]*?(:\d+)?(?:\/|$)/.exec(proxy) ?? []
   if (!cluster?.domain || !scheme) return `${proxy}/sandbox/${id}/${port}/`
   return `${scheme}://${port}-${id}.${cluster.domain}${cluster.domain.includes(':') ? '' : proxyPort}/`
 }
 
-/** Lists the sandbox's open ports as links that open in a new tab. */
-export function Ports({ sandbox }: { sandbox: Schema<'Sandbox'> }) {
+/** Lists the sandbox's open ports as links that open in a new tab. Workshop participants cannot read the status, and pass proxy. */
+export function Ports({ sandbox, proxy }: { sandbox: Schema<'Sandbox'>; proxy?: ProxyAddress }) {
   const { id } = sandbox
   const [port, setPort] = useState<number | string>(8000)
-  const cluster = useQuery(status).data
+  const cluster = useQuery({ ...status, enabled: !proxy }).data ?? proxy
   const running = sandbox.state === 'running'
   const found = useQuery({
     queryKey: ['ports', id],

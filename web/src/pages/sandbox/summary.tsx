@@ -47,7 +47,10 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
               text.expires,
               sandbox.state !== 'paused' && (
                 <>
-                  <RelativeTime at={sandbox.end_at} none={t.parts.never} />
+                  <RelativeTime
+                    at={sandbox.end_at}
+                    none={sandbox.metadata?.['cloister.dev/workshop'] ? t.workshops.atDeadline : t.parts.never}
+                  />
                   {sandbox.idle_timeout && known(sandbox.end_at) ? `, ${text.idle}` : ''}
                 </>
               ),

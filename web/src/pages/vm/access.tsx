@@ -119,6 +119,8 @@ function Secret({ of: credential, close }: { of: Schema<'CreatedVMCredential'>; 
     <InfoDialog title={t.vms.shared(credential.name)} close={close}>
       <p>{t.vms.secretText}</p>
       <Command text={credential.secret} />
+      <p className="soft">{t.vms.secretLink}</p>
+      <Command text={credential.link ?? ''} />
       {host && (
         <>
           <p className="soft">{t.vms.secretSSH}</p>

@@ -11,31 +11,49 @@ type Verb = 'start' | 'stop' | 'restart' | 'reset' | 'pause' | 'resume'
 
 export const kinds = ['vms', 'status']
 
-/** Runs a power action on a VM. With force, a stop has no grace period. */
-export const power = (vm: VM, verb: Verb, force = false) =>
-  act({
-    done: t.vms.actionDone[verb](vm.name),
-    command: shell`cloister vm ${verb} ${vm.name}` + (force ? ' --force' : ''),
-    kinds,
-    run: () =>
-      unwrap(
-        api.POST('/v1/vms/{id}/actions/{action}', {
-          params: { path: { id: vm.id, action: verb } },
-          body: force ? { grace_seconds: 0 } : {},
-          ...forProject(vm),
-        }),
-      ),
-  })
+/** Returns the request options that address a VM. */
+export const at = (vm: VM) => ({ params: { path: { id: vm.id } }, ...forProject(vm) })
 
-/** Sets whether a VM starts when its host boots. */
-export const setAuto = (vm: VM, on: boolean) =>
-  act({
-    done: t.vms.autoSet(vm.name, on),
-    command: shell`cloister vm autostart ${vm.name} ${on ? 'on' : 'off'}`,
+const powerAction = (vm: VM, verb: Verb, force: boolean) => ({
+  done: t.vms.actionDone[verb](vm.name),
+  command: shell`cloister vm ${verb} ${vm.name}` + (force ? ' --force' : ''),
+  kinds,
+  run: () =>
+    unwrap(
+      api.POST('/v1/vms/{id}/actions/{action}', {
+        params: { path: { id: vm.id, action: verb } },
+        body: force ? { grace_seconds: 0 } : {},
+        ...forProject(vm),
+      }),
+    ),
+})
+
+/** Runs a power action that loses no data. */
+export const power = (vm: VM, verb: Exclude<Verb, 'reset'>) => act(powerAction(vm, verb, false))
+
+/** Stops or resets a VM without a guest shutdown, after a confirmation. */
+export function cutPower(vm: VM, action: 'stop' | 'reset') {
+  const verb = action === 'stop' ? t.vms.forceStop : t.vms.reset
+  confirmAction({ ...powerAction(vm, action, action === 'stop'), title: `${verb} ${vm.name}?`, text: t.vms.cutPowerText, verb })
+}
+
+/** The CLI command of each boolean setting, with its words for true and false. */
+const switches = {
+  auto_start: ['autostart', 'on', 'off'],
+  protected: ['protect', 'on', 'off'],
+  closed_ports: ['ports', 'closed', 'open'],
+} as const
+
+/** Inverts a boolean setting of a VM. */
+export function toggle(vm: VM, field: keyof typeof switches) {
+  const [command, on, off] = switches[field]
+  void act({
+    done: t.vms.updated(vm.name),
+    command: shell`cloister vm ${command} ${vm.name} ${vm[field] ? off : on}`,
     kinds,
-    run: () =>
-      unwrap(api.PATCH('/v1/vms/{id}', { params: { path: { id: vm.id } }, body: { auto_start: on }, ...forProject(vm) })),
+    run: () => unwrap(api.PATCH('/v1/vms/{id}', { ...at(vm), body: { [field]: !vm[field] } })),
   })
+}
 
 const names = (all: VM[]) => all.map(item => quote(item.name)).join(' ')
 

@@ -1,4 +1,5 @@
 import type RFB from '@novnc/novnc'
+import { t } from '../../text'
 import { keyFor, layouts } from './layouts'
 
 type Key = [keysym: number, code: string]
@@ -72,8 +73,10 @@ export class Keyboard {
     press(this.send, keys)
   }
 
-  /** Types a text with a delay after each character, so that the guest drops none. */
+  /** Types a text with a delay after each character, so that the guest drops none. Throws if the layout lacks one of them. */
   async type(text: string) {
+    const missing = [...new Set(text.replaceAll('\r\n', '\n'))].filter(char => !keysFor(char, this.layout)[0]?.at(-1)?.[1])
+    if (missing.length > 0) throw new Error(t.vms.untypable(missing.join(' ')))
     for (const char of text.replaceAll('\r\n', '\n')) {
       for (const keys of keysFor(char, this.layout)) this.press(keys)
       await new Promise(done => setTimeout(done, 8))

@@ -15,21 +15,29 @@ import { combinations, Keyboard } from './keys'
 import '../../styles/terminal.css'
 import '../../styles/screens.css'
 
-export default function Screen({ vm }: { vm: VM }) {
+type Props = {
+  vm: VM
+  /** Returns the WebSocket path, for a caller without a session. */
+  address?: () => Promise<string>
+  /** Adds a button that types this password. */
+  password?: string
+}
+
+export default function Screen({ vm, ...rest }: Props) {
   if (vm.state !== 'running' && vm.state !== 'paused') return <Empty title={t.vms.off} hint={t.vms.offHint} />
-  return <Connected key={vm.id} vm={vm} />
+  return <Connected key={vm.id} vm={vm} {...rest} />
 }
 
 const key = 'cloister-keyboard-'
 
-function Connected({ vm }: { vm: VM }) {
+function Connected({ vm, address, password }: Props) {
   const box = useRef<HTMLDivElement>(null)
   const container = useRef<HTMLDivElement>(null)
   const screen = useRef<RFB>(null)
   const [phase, setPhase] = useState<'opening' | 'open' | 'lost'>('opening')
   const [typing, setTyping] = useState(false)
   const keyboard = useRef<Keyboard>(null)
-  const [layout, setLayout] = useState(() => localStorage.getItem(key + vm.id) ?? '')
+  const [layout, setLayout] = useState(() => localStorage.getItem(key + vm.id) ?? vm.keyboard ?? '')
   const chosen = useRef(layout)
   const choose = (next: string) => {
     chosen.current = next
@@ -43,11 +51,18 @@ function Connected({ vm }: { vm: VM }) {
     let retryTimer: ReturnType<typeof setTimeout> | undefined
     let retryDelay = 300
     let closed = false
-    const open = () => {
-      if (!container.current) return
-      const rfb = new RFB(container.current, webSocketUrl(apiUrl(`/v1/vms/${encodeURIComponent(vm.id)}/screen`)), {
-        shared: true,
-      })
+    const reopen = () => {
+      screen.current = null
+      if (closed) return
+      setPhase('lost')
+      retryTimer = setTimeout(open, retryDelay)
+      retryDelay = Math.min(retryDelay * 1.6, 5000)
+    }
+    const open = () =>
+      void Promise.resolve(address?.() ?? apiUrl(`/v1/vms/${encodeURIComponent(vm.id)}/screen`)).then(attach, reopen)
+    const attach = (path: string) => {
+      if (closed || !container.current) return
+      const rfb = new RFB(container.current, webSocketUrl(path), { shared: true })
       rfb.scaleViewport = true
       rfb.background = '#000'
       rfb.addEventListener('connect', () => {
@@ -56,13 +71,7 @@ function Connected({ vm }: { vm: VM }) {
         rfb.focus()
       })
       rfb.addEventListener('clipboard', event => void copyText((event as CustomEvent<{ text: string }>).detail.text))
-      rfb.addEventListener('disconnect', () => {
-        screen.current = null
-        if (closed) return
-        setPhase('lost')
-        retryTimer = setTimeout(open, retryDelay)
-        retryDelay = Math.min(retryDelay * 1.6, 5000)
-      })
+      rfb.addEventListener('disconnect', reopen)
       screen.current = rfb
       keyboard.current = new Keyboard(rfb)
       keyboard.current.layout = chosen.current
@@ -73,7 +82,7 @@ function Connected({ vm }: { vm: VM }) {
       clearTimeout(retryTimer)
       screen.current?.disconnect()
     }
-  }, [vm.id])
+  }, [vm.id, address])
 
   const send = (keys: (typeof combinations)[number]) => {
     keyboard.current?.press(keys.keys)
@@ -98,6 +107,16 @@ function Connected({ vm }: { vm: VM }) {
           data={Object.entries(t.vms.keyboards).map(([value, label]) => ({ value, label }))}
         />
         <KeyMenu of={combinations} send={send} disabled={phase !== 'open'} />
+        {password && (
+          <Button
+            size="compact-xs"
+            variant="default"
+            disabled={phase !== 'open'}
+            onClick={() => void keyboard.current?.type(password).then(() => screen.current?.focus())}
+          >
+            {t.vms.typePassword}
+          </Button>
+        )}
         <Button size="compact-xs" variant="default" disabled={phase !== 'open'} onClick={paste}>
           {t.vms.paste}
         </Button>

@@ -2,9 +2,9 @@ import { Link } from '@tanstack/react-router'
 import { useEffect, useState } from 'react'
 import { apiUrl } from '../../api/client'
 import { useNodeNames } from '../../api/names'
-import { State } from '../../parts/state'
 import { t } from '../../text'
 import type { VM } from './actions'
+import { VMState } from './state'
 import '../../styles/screens.css'
 
 /** The screenshot refresh interval, in milliseconds. */
@@ -23,7 +23,7 @@ export function Screens({ of: all }: { of: VM[] }) {
               <span className="cut">
                 {item.name} <span className="soft">{node(item.node_id ?? '')}</span>
               </span>
-              <State is={item.state} />
+              <VMState vm={item} />
             </span>
           </Link>
         </li>

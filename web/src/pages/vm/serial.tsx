@@ -4,14 +4,14 @@ import { Terminal } from '../../parts/terminal'
 import { t } from '../../text'
 import type { VM } from './actions'
 
-export default function Serial({ vm }: { vm: VM }) {
+export default function Serial({ vm, address }: { vm: VM; address?: () => Promise<string> }) {
   if (vm.state !== 'running' && vm.state !== 'paused') return <Empty title={t.vms.off} hint={t.vms.offHint} />
   return (
     <Terminal
       key={vm.id}
       serial
       name={t.vms.tabs.serial}
-      address={() => apiUrl(`/v1/vms/${encodeURIComponent(vm.id)}/console`)}
+      address={() => address?.() ?? apiUrl(`/v1/vms/${encodeURIComponent(vm.id)}/console`)}
     />
   )
 }

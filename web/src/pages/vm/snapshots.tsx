@@ -40,10 +40,10 @@ export default function Snapshots({ vm }: { vm: VM }) {
     <>
       {can.use && (
         <div className="below where">
-          <Button variant="default" disabled={!off} onClick={() => setCreating(true)}>
+          <Button variant="default" onClick={() => setCreating(true)}>
             {t.vms.snapshot}
           </Button>
-          {!off && <span className="soft">{t.vms.stopFirst}</span>}
+          {!off && <span className="soft">{t.vms.stopToRollBack}</span>}
         </div>
       )}
       <Table
@@ -69,13 +69,7 @@ export default function Snapshots({ vm }: { vm: VM }) {
                   <Button size="compact-xs" variant="subtle" disabled={!off} onClick={() => rollback(each.name)}>
                     {t.vms.rollback}
                   </Button>
-                  <Button
-                    size="compact-xs"
-                    variant="subtle"
-                    color="red"
-                    disabled={!off}
-                    onClick={() => deleteSnapshot(each.name)}
-                  >
+                  <Button size="compact-xs" variant="subtle" color="red" onClick={() => deleteSnapshot(each.name)}>
                     {t.vms.deleteSnapshot}
                   </Button>
                 </>

@@ -2,26 +2,24 @@ import { Button, Menu } from '@mantine/core'
 import { useMediaQuery } from '@mantine/hooks'
 import { IconAlertTriangle } from '@tabler/icons-react'
 import { lazy, Suspense, useEffect, useRef, useState } from 'react'
-import type { Schema } from '../../api/client'
 import { queries } from '../../api/queries'
-import { join, resetSeat, type Seat, seat } from '../../api/seat'
+import { join, resetSeat, restartSeat, type Seat, seat } from '../../api/seat'
 import { useAct } from '../../parts/act'
 import { RelativeTime, useNow } from '../../parts/age'
 import { Confirmations, confirmAction } from '../../parts/confirm'
-import { Command } from '../../parts/copy'
+import { Command, Copied } from '../../parts/copy'
 import { span } from '../../parts/format'
 import { Empty, Skeleton } from '../../parts/message'
 import { Facts, Page } from '../../parts/page'
+import { saveURL } from '../../parts/save'
 import { State } from '../../parts/state'
 import { Tabs } from '../../parts/tabs'
 import { toast } from '../../parts/toast'
 import { usePageSearch } from '../../search'
 import { t } from '../../text'
+import { GuestTab } from '../vm/guest'
+import { SeatVM, tabsOf } from './machine'
 
-const Terminal = lazy(() => import('../sandbox/terminal'))
-const Files = lazy(() => import('../sandbox/files'))
-const Screen = lazy(() => import('../vm/screen'))
-const Serial = lazy(() => import('../vm/serial'))
 const Markdown = lazy(() => import('./markdown'))
 const InfoDialog = lazy(() => import('../../parts/dialog').then(all => ({ default: all.InfoDialog })))
 
@@ -37,8 +35,8 @@ export function Environment({ seat }: { seat: Seat }) {
   const search = usePageSearch()
   useReplaced(seat.machine)
   const task = !!seat.instructions?.trim()
-  const tabs = seat.kind === 'vm' ? (['screen', 'serial'] as const) : (['terminal', 'files'] as const)
-  const of = [...tabs, ...(task && !wide ? (['task'] as const) : [])].map(tab => ({
+  const [first, ...rest] = tabsOf(seat.kind === 'vm')
+  const of = [first, ...(task && !wide ? (['task'] as const) : []), ...rest].map(tab => ({
     value: tab as string,
     name: t.workshop.tabs[tab],
   }))
@@ -46,7 +44,7 @@ export function Environment({ seat }: { seat: Seat }) {
   return (
     <main className="workshop">
       <Page
-        title={seat.workshop}
+        title={seat.title || seat.workshop}
         beside={
           <span className="soft mine">
             <span className="cut">{seat.name}</span>
@@ -66,7 +64,9 @@ export function Environment({ seat }: { seat: Seat }) {
           </p>
         )}
         {left <= 0 ? (
-          <Empty title={t.workshop.over} hint={t.workshop.overHint(t.parts.ahead(span(left + retention(seat))))} />
+          <Empty title={t.workshop.over} hint={t.workshop.overHint(t.parts.ahead(span(left + retention(seat))))}>
+            {seat.machine && <Button onClick={() => download(seat)}>{t.workshop.download}</Button>}
+          </Empty>
         ) : (
           <div className="bench">
             {task && wide && <Task text={seat.instructions ?? ''} />}
@@ -117,8 +117,21 @@ function Task({ text }: { text: string }) {
   )
 }
 
+function download(seat: Seat) {
+  saveURL(`/v1/workshops/${seat.workshop_id}/place/work`)
+  toast({ text: t.workshop.downloading, state: 'succeeded' })
+}
+
 function Actions({ seat }: { seat: Seat }) {
   const [link, setLink] = useState(false)
+  const restart = () =>
+    confirmAction({
+      title: t.workshop.restartTitle,
+      text: t.workshop.restartText,
+      verb: t.workshop.restart,
+      done: t.workshop.restarting,
+      run: async () => take(await restartSeat(seat.workshop_id)),
+    })
   const again = () =>
     confirmAction({
       title: t.workshop.resetTitle,
@@ -135,6 +148,8 @@ function Actions({ seat }: { seat: Seat }) {
         </Menu.Target>
         <Menu.Dropdown>
           {seat.link && <Menu.Item onClick={() => setLink(true)}>{t.workshop.link}</Menu.Item>}
+          <Menu.Item onClick={() => download(seat)}>{t.workshop.download}</Menu.Item>
+          <Menu.Item onClick={restart}>{t.workshop.restart}</Menu.Item>
           <Menu.Item onClick={again}>{t.workshop.reset}</Menu.Item>
         </Menu.Dropdown>
       </Menu>
@@ -151,33 +166,25 @@ function Actions({ seat }: { seat: Seat }) {
 }
 
 function Part({ seat, chosen }: { seat: Seat; chosen: string }) {
-  const state = seat.state ?? ''
-  const machine = { id: seat.machine ?? '', name: seat.workshop, state }
-  if (state !== 'running') return <Off seat={seat} />
-  switch (chosen) {
-    case 'files':
-      return <Files id={machine.id} sandbox={machine as unknown as Schema<'Sandbox'>} />
-    case 'screen':
-    case 'serial':
-      return (
-        <>
-          <div className="entry-facts">
-            <Facts
-              of={[
-                [t.workshop.user, seat.user],
-                [t.workshop.password, seat.password && <code>{seat.password}</code>],
-              ]}
-            />
-          </div>
-          {chosen === 'serial' ? (
-            <Serial vm={machine as unknown as Schema<'VM'>} />
-          ) : (
-            <Screen vm={machine as unknown as Schema<'VM'>} />
-          )}
-        </>
-      )
-  }
-  return <Terminal id={machine.id} sandbox={machine as unknown as Schema<'Sandbox'>} />
+  const id = seat.machine ?? ''
+  if (seat.state === 'stopping') return <Empty title={t.workshop.stopping} />
+  if (seat.state !== 'running') return <Off seat={seat} />
+  if (seat.kind !== 'vm') return <GuestTab id={id} tab={chosen} proxy={seat} />
+  return (
+    <>
+      {(chosen === 'screen' || chosen === 'serial') && (
+        <div className="entry-facts">
+          <Facts
+            of={[
+              [t.workshop.user, seat.user],
+              [t.workshop.password, seat.password && <Copied text={seat.password} what={t.workshop.password} />],
+            ]}
+          />
+        </div>
+      )}
+      <SeatVM id={id} tab={chosen} proxy={seat} password={seat.password} />
+    </>
+  )
 }
 
 /** Shown for a stopped or failed environment. Joining again starts or replaces it. */

@@ -2,11 +2,12 @@ import { Button } from '@mantine/core'
 import { api, forProject, type Schema, unwrap } from '../../api/client'
 import { Command, Copied } from '../../parts/copy'
 import { InfoDialog } from '../../parts/dialog'
-import { Form } from '../../parts/form'
+import { type Field, Form } from '../../parts/form'
 import { shell } from '../../parts/format'
 import { saveText } from '../../parts/save'
 import { t } from '../../text'
-import { linkCSV, linkRows, parsePeople, readRoster } from './people'
+import { linkCSV, linkRows, parsePeople } from './people'
+import { RosterImport } from './roster'
 
 type Invitation = Schema<'Invitation'>
 
@@ -82,10 +83,10 @@ export function Invite({
   )
 }
 
-export const peopleField = (hint: string) => ({
+export const peopleField = (hint: string): Field => ({
   name: 'people',
   label: t.workshops.participants,
   hint,
-  kind: 'lines' as const,
-  file: { name: t.workshops.fromFile, read: readRoster },
+  kind: 'lines',
+  below: (_, set) => <RosterImport set={set} />,
 })

@@ -1,11 +1,13 @@
-import type { ReactNode } from 'react'
+import { isValidElement, type ReactNode } from 'react'
 import ReactMarkdown from 'react-markdown'
 import gfm from 'remark-gfm'
+import { Copy } from '../../parts/copy'
+import { t } from '../../text'
 
 /** Renders GitHub Flavored Markdown, including tables and autolinks. HTML is shown as text. */
 export default function Markdown({ text }: { text: string }) {
   return (
-    <ReactMarkdown remarkPlugins={[gfm]} components={{ a: Elsewhere }}>
+    <ReactMarkdown remarkPlugins={[gfm]} components={{ a: Elsewhere, pre: CodeBlock }}>
       {text}
     </ReactMarkdown>
   )
@@ -18,5 +20,16 @@ function Elsewhere({ href, children }: { href?: string; children?: ReactNode }) 
     <a href={href} target="_blank" rel="noreferrer">
       {children}
     </a>
+  )
+}
+
+/** A code block with a copy button. The copy has no final newline, which would run it when pasted. */
+function CodeBlock({ children }: { children?: ReactNode }) {
+  const text = isValidElement<{ children?: string }>(children) ? (children.props.children ?? '') : ''
+  return (
+    <div className="code-block">
+      <pre>{children}</pre>
+      <Copy text={text.trimEnd()} what={t.workshop.code} />
+    </div>
   )
 }

@@ -1,4 +1,4 @@
-import { fetchRaw, type Schema } from '../../api/client'
+import { apiUrl, fetchRaw, type Schema } from '../../api/client'
 
 type Person = Schema<'Person'>
 
@@ -19,14 +19,14 @@ export function parsePeople(text: string | undefined): Person[] {
 export const writePeople = (all: Person[]) =>
   all.map(item => (item.name && item.mail ? `${item.name} <${item.mail}>` : (item.name ?? item.mail ?? ''))).join('\n')
 
-/** Sends a CSV file to the server for parsing, and returns one person per line. */
-export async function readRoster(file: File): Promise<string> {
-  const answer = await fetchRaw('/v1/workshops/roster', {
+/** Sends a CSV file or a workbook to the server for parsing. */
+export async function readRoster(file: File, encoding: string): Promise<Schema<'RosterReport'>> {
+  const answer = await fetchRaw(apiUrl('/v1/workshops/roster/report', { encoding }), {
     method: 'POST',
     body: file,
     headers: { 'Content-Type': 'application/octet-stream' },
   })
-  return writePeople((await answer.json()) as Person[])
+  return answer.json()
 }
 
 /** Escapes a cell so that spreadsheets do not evaluate it as a formula. */

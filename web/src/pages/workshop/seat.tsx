@@ -14,13 +14,13 @@ import { State } from '../../parts/state'
 import { Tabs } from '../../parts/tabs'
 import { usePageSearch } from '../../search'
 import { t } from '../../text'
+import { GuestTab } from '../vm/guest'
 import { Links } from './links'
+import { SeatVM, tabsOf } from './machine'
 import { nameOf } from './name'
+import { Collect } from './transfer'
 
 const Terminal = lazy(() => import('../../parts/terminal').then(all => ({ default: all.Terminal })))
-const Files = lazy(() => import('../sandbox/files'))
-const Screen = lazy(() => import('../vm/screen'))
-const Serial = lazy(() => import('../vm/serial'))
 
 type Workshop = Schema<'Workshop'>
 type Participant = Schema<'Participant'>
@@ -33,7 +33,7 @@ export function WorkshopSeat() {
   const search = usePageSearch()
   const workshop = found.data
   const who = workshop?.participants?.find(item => item.id === participant)
-  const back = <Link to={`/workshops/${id}`}>{workshop?.name ?? t.workshops.title}</Link>
+  const back = <Link to={`/workshops/${id}`}>{workshop?.title ?? workshop?.name ?? t.workshops.title}</Link>
   if (!workshop || !who)
     return (
       <Page title={t.workshops.participant} from={back}>
@@ -46,7 +46,7 @@ export function WorkshopSeat() {
         )}
       </Page>
     )
-  const tabs = (workshop.image ? (['screen', 'serial'] as const) : (['terminal', 'files'] as const)).map(value => ({
+  const tabs = tabsOf(!!workshop.image).map(value => ({
     value: value as string,
     name: t.workshop.tabs[value],
   }))
@@ -71,15 +71,17 @@ export function WorkshopSeat() {
 }
 
 function Part({ workshop, who, chosen }: { workshop: Workshop; who: Participant; chosen: string }) {
-  const machine = { id: who.machine ?? '', name: nameOf(who), state: who.state ?? '' }
-  switch (chosen) {
-    case 'files':
-      return <Files id={machine.id} sandbox={machine as unknown as Schema<'Sandbox'>} />
-    case 'screen':
-      return <Screen vm={machine as unknown as Schema<'VM'>} />
-    case 'serial':
-      return <Serial vm={machine as unknown as Schema<'VM'>} />
-  }
+  const machine = { id: who.machine ?? '', name: nameOf(who) }
+  const [collecting, setCollecting] = useState(false)
+  if (who.state !== 'running')
+    return (
+      <Empty title={t.workshops.notRunning} hint={t.workshops.notRunningHint}>
+        <Button onClick={() => setCollecting(true)}>{t.workshops.collectTitle}</Button>
+        {collecting && <Collect workshop={workshop} participant={who.id} close={() => setCollecting(false)} />}
+      </Empty>
+    )
+  if (workshop.image) return <SeatVM id={machine.id} tab={chosen} />
+  if (chosen !== 'terminal') return <GuestTab id={machine.id} tab={chosen} />
   return (
     <Terminal
       key={machine.id}

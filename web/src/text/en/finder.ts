@@ -7,6 +7,8 @@ export const finder = {
   node: 'Node',
   vm: 'Virtual machine',
   template: 'Template',
+  workshop: 'Workshop',
+  image: 'Disk image',
   sandbox: 'Sandbox',
   newSandbox: 'Create sandbox',
   newVM: 'Create virtual machine',

@@ -15,6 +15,8 @@ export const parts = {
   filter: 'Filter',
   filterHint: 'Press / to filter',
   more: 'More',
+  guide: 'Guide to this page',
+  addFirst: 'Add the first one',
   failed: 'Could not load this page',
   theCommand: 'command',
   command: 'CLI equivalent',
@@ -41,6 +43,7 @@ export const parts = {
   toOverview: 'Go to overview',
   states: {
     creating: 'Creating',
+    booting: 'Booting',
     running: 'Running',
     pausing: 'Pausing',
     paused: 'Paused',

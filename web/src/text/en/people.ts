@@ -6,7 +6,6 @@ export const audit = {
   time: 'Time',
   actor: 'Actor',
   operation: 'Operation',
-  resource: 'Resource',
   outcome: 'Result',
   root: 'root (local)',
   outcomes: { '': 'All', done: 'Succeeded', refused: 'Denied', failed: 'Failed' } as Record<string, string>,
