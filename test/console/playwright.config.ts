@@ -18,6 +18,7 @@ export default defineConfig({
     { name: 'sign in', testMatch: 'setup.ts' },
     { name: 'pages', testMatch: '*.spec.ts', dependencies: ['sign in'] },
     { name: 'restart', testMatch: 'restart.ts', dependencies: ['pages'] }, // stops the server, so it must run alone
+    ...(process.env.CONSOLE_CLASS ? [{ name: 'class', testMatch: 'class.ts', timeout: 900_000, dependencies: ['sign in'] }] : []),
     ...(process.env.CONSOLE_FIGURES ? [{ name: 'figures', testMatch: '*.figure.ts', workers: 1, dependencies: ['sign in'] }] : []),
   ],
 })

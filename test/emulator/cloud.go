@@ -27,11 +27,27 @@ const (
 // init.
 func CloudDisk(tb testing.TB) string {
 	tb.Helper()
+	return cloudDisk(tb, false)
+}
+
+// PersistentDisk is like CloudDisk, but its guest stores /home on the disk, has terminals, and responds to the power button.
+func PersistentDisk(tb testing.TB) string {
+	tb.Helper()
+	return cloudDisk(tb, true)
+}
+
+func cloudDisk(tb testing.TB, persistent bool) string {
+	tb.Helper()
 	dir := tb.TempDir()
 	k := findKernel(tb, "amd64")
 	boot := MakeDir(tb, filepath.Join(dir, "files"))
 	Output(tb, harness.Root(), "env", "GOARCH=amd64", "go", "build", "-ldflags=-s -w", "-o", filepath.Join(dir, "init"), "./test/emulator/testdata/cloud")
-	if err := writeStart(k, filepath.Join(boot, "initrd"), filepath.Join(dir, "init"), "virtio_pci", "virtio_blk", "virtio_net", "isofs"); err != nil {
+	modules := []string{"virtio_pci", "virtio_blk", "virtio_net", "isofs"}
+	if persistent {
+		MakeDir(tb, filepath.Join(boot, "home"))
+		modules = append(modules, "button", "evdev")
+	}
+	if err := writeStart(k, filepath.Join(boot, "initrd"), filepath.Join(dir, "init"), modules...); err != nil {
 		tb.Fatal(err)
 	}
 	Output(tb, dir, "cp", k.Image, filepath.Join(boot, "vmlinuz"))

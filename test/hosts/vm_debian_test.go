@@ -49,6 +49,8 @@ func TestDebianImage(t *testing.T) {
 		{"cloud-init status --wait --long; systemctl --failed --no-legend; echo done", "done"},
 		{"cloud-init status", "status: done"},
 		{"hostname", "web"},
+		{"command -v vi && command -v man", "/man"},
+		{"systemctl show -P JobRunningTimeoutUSec dev-ttyS0.device", "infinity"},
 		{"sudo id -u", "0"},
 		{"ip -4 -o addr show scope global | grep -c 10.0.2.15/24", "1"},
 		{"pgrep -c dhclient; networkctl status --no-pager | grep -ci dhcp", "0"},
@@ -67,9 +69,30 @@ func TestDebianImage(t *testing.T) {
 	if out := run("vm", "exec", "web", "id -un; sudo id -un"); out != "ada\nroot" {
 		t.Errorf("exec through the guest agent: %q; want the created user, with sudo access", out)
 	}
+	const identity = "cat /etc/machine-id; cut -d' ' -f2 /etc/ssh/ssh_host_ed25519_key.pub; ls /var/lib/cloud/instances; sudo grep ^ada: /etc/shadow"
+	before := run("vm", "exec", "web", identity)
+	run("vm", "password", "web")
+	source := run("vm", "exec", "web", identity)
+	if source == before {
+		t.Error("the password has not changed")
+	}
 	run("vm", "stop", "web")
 	eventually(t, patience, func() error { return vmIs(t, d.Client(), "web", "stopped") })
 	if v, err := d.Client().GetVM(t.Context(), "web"); err != nil || v.Reason != "it was turned off" {
 		t.Errorf("%+v, %v; want the guest to have powered off", v, err)
+	}
+	run("image", "add", "course", "--from-vm", "web")
+	run("vm", "create", "copy", "--image", "course", "--memory", "512MiB", "--user", "ada")
+	eventually(t, patience, func() error {
+		if out, code := d.CLI(t.Context(), "vm", "wait", "copy"); code != 0 {
+			return errors.New(out)
+		}
+		return nil
+	})
+	copied := run("vm", "exec", "copy", "cloud-init status --wait >/dev/null; "+identity)
+	for line := range strings.FieldsSeq(source) {
+		if strings.Contains(copied, line) {
+			t.Errorf("a VM from the saved image has %q of its source", line)
+		}
 	}
 }

@@ -77,9 +77,13 @@ func TestMasterAndSlaves(t *testing.T) {
 	vm, _ := made["id"].(string)
 	c.Wait("the VM to run", status("/vms/"+vm, "Running"))
 	talk(t, c.Client(), "web", "", "start 1")
-	if host, _ := s.ask("GET", "/host/info", "", http.StatusOK); host["slaves"] != 2.0 || host["used_cpu"] != 1.0 || host["total_mem"] == 0.0 {
+	if host, _ := s.ask("GET", "/host/info", "", http.StatusOK); host["slaves"] != 2.0 || host["used_cpu"] != 1.0 || host["total_mem"] == 0.0 || host["real_mem"] == nil || host["real_mem"] == 0.0 {
 		t.Errorf("host %v; want two slaves and one CPU in use", host)
 	}
+	if _, all := s.ask("GET", "/vms", "", http.StatusOK); !strings.Contains(all, vm) {
+		t.Errorf("VMs %v; want one", all)
+	}
+	s.ask("POST", "/slaves/heartbeat", "", http.StatusNotImplemented)
 	s.ask("POST", "/vms/"+vm+"/stop", "", http.StatusOK)
 	c.Wait("the VM to be off", status("/vms/"+vm, "Stopped"))
 	s.ask("POST", "/vms/"+vm+"/start", "", http.StatusOK)

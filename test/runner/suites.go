@@ -51,7 +51,7 @@ const emulationWeight = 2
 
 // suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
 func suites() []suite {
-	return slices.Concat(defaultSuites(), slowSuites(), fullSuites())
+	return slices.Concat(defaultSuites(), slowSuites(), classSuites(), fullSuites())
 }
 
 func defaultSuites() []suite {
@@ -99,6 +99,17 @@ func slowSuites() []suite {
 			prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
 			inputs:  slices.Concat(modules, []string{"Makefile", "packaging", "tools/package", "test/install"}),
 		},
+	}
+}
+
+func classSuites() []suite {
+	return []suite{
+		{name: "vm-install", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestVMInstallsFromISO"}, weight: 2 * emulationWeight, timeout: 20 * time.Minute},
+		{
+			name: "vm-cluster", tier: tierFull, packages: []string{"test/hosts"}, weight: 2 * emulationWeight, timeout: 15 * time.Minute,
+			tests: []string{"TestSavedImageSurvivesFailover", "TestVMOnAReleasedNode"},
+		},
+		{name: "class", tier: tierFull, packages: []string{"test/console"}, tests: []string{"TestClass"}, weight: 2 * emulationWeight, timeout: 30 * time.Minute},
 	}
 }
 

@@ -7,7 +7,7 @@ test.use({ storageState: ada })
 /** Maps the path of each page to a text that appears once it has loaded. */
 const groups = {
   workload: {
-    '': 'Capacity',
+    '': 'Physical usage',
     sandboxes: 'job=index',
     vms: 'desk',
     'vms?tab=screens&search=desk': 'desk server',
@@ -21,7 +21,7 @@ const groups = {
     'nodes/server': 'Available capacity',
     'events?search=node1': 'node1',
     'events?tab=webhooks': 'No webhooks yet',
-    'audit?search=projects': 'POST /v1/projects',
+    'audit?search=projects': 'Created project course',
     'settings?tab=cluster': 'Scheduler',
     'templates/base': 'Latest build',
   },

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { expect, type Page, test } from '@playwright/test'
+import { type Browser, expect, type Page, test } from '@playwright/test'
 
 /** The directory that stores each user's signed-in browser state. */
 const dir = process.env.CONSOLE_STATE ?? '.'
@@ -52,4 +52,17 @@ export async function go(page: Page, path: string) {
 export async function more(page: Page, name: string) {
   await page.getByRole('button', { name: 'More' }).click()
   await page.getByRole('menuitem', { name, exact: true }).click()
+}
+
+/** Opens a page in a new browser context that is not signed in. */
+export async function visitor(browser: Browser, size = { width: 1280, height: 800 }) {
+  const context = await browser.newContext({ baseURL: process.env.CONSOLE_URL, storageState: { cookies: [], origins: [] }, viewport: size })
+  return context.newPage()
+}
+
+/** Types a line into the page's terminal. */
+export async function type(page: Page, text: string) {
+  await expect(page.getByText('Connected')).toBeVisible()
+  await page.locator('.xterm').click()
+  await page.keyboard.type(`${text}\n`)
 }

@@ -1,9 +1,10 @@
 import { expect, test } from '@playwright/test'
-import { ada, uniqueName, more, row } from './people.ts'
+import { ada, uniqueName, more, row, visitor } from './people.ts'
+import { checkAppearance } from './look.ts'
 
 test.use({ storageState: ada })
 
-test('shares and revokes access to a VM', async ({ page }) => {
+test('shares and revokes access to a VM', async ({ page, browser }) => {
   await page.goto('vms')
   await row(page, 'desk').getByRole('link').click()
   await page.getByRole('link', { name: 'Access' }).click()
@@ -13,10 +14,20 @@ test('shares and revokes access to a VM', async ({ page }) => {
   await expect(dialog.getByText('cloister vm credential create desk mila --ttl 1d')).toBeVisible()
   await dialog.getByRole('button', { name: 'Share access' }).click()
   await expect(dialog.getByText('It is shown only once')).toBeVisible()
+  const link = await dialog.locator('code', { hasText: 'shared-vm#' }).innerText()
+  const mila = await visitor(browser)
+  await mila.goto(`shared-vm#${link.split('#')[1]}`)
+  await expect(mila.getByText('Connected')).toBeVisible()
+  expect(mila.url()).not.toContain('#')
+  await mila.getByRole('link', { name: 'Serial console' }).click()
+  await expect(mila.locator('.xterm-rows')).toContainText('start')
+  await checkAppearance(mila, 'shared-vm')
   await dialog.getByRole('button', { name: 'Close' }).last().click()
   await row(page, 'mila').getByRole('button', { name: 'Revoke' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
   await expect(row(page, 'mila')).toHaveCount(0)
+  await expect(mila.getByText('This link is not valid')).toBeVisible()
+  await mila.context().close()
 })
 
 test('creates a VM on a selected node, uses both consoles, and stops and starts it', async ({ page }) => {
@@ -38,6 +49,9 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await page.getByRole('button', { name: 'Full screen' }).click()
   await expect(page.locator('.screen:fullscreen canvas')).toBeVisible()
   await page.getByRole('button', { name: 'Paste text' }).click()
+  await dialog.getByLabel('Text to send').fill('aé€')
+  await dialog.getByRole('button', { name: 'Send' }).click()
+  await expect(dialog).toContainText('has no key for: é €')
   await dialog.getByLabel('Text to send').fill('z')
   await dialog.getByRole('button', { name: 'Send' }).click()
   await expect.poll(() => sent.join()).toContain('0000007a')
@@ -49,6 +63,7 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await expect(page.locator('.xterm-rows')).toContainText('hello') // the guest echoes its input
   await page.getByRole('button', { name: 'More' }).click()
   await page.getByRole('menuitem', { name: 'Force stop' }).click()
+  await dialog.getByRole('button', { name: 'Force stop' }).click()
   await expect(page.getByText('This VM is not running')).toBeVisible()
   await page.getByRole('link', { name: 'Snapshots' }).click()
   await page.getByRole('button', { name: 'Take snapshot' }).click()
@@ -56,7 +71,7 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await page.getByRole('dialog').getByRole('button', { name: 'Take snapshot' }).click()
   await expect(row(page, 'clean')).toBeVisible()
   await page.getByRole('button', { name: 'Start' }).click()
-  await expect(page.getByText('Running').first()).toBeVisible()
+  await expect(page.getByText('Booting').first()).toBeVisible()
   await more(page, 'Delete')
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await expect(page.getByText(`VM ${name} deleted`)).toBeVisible()

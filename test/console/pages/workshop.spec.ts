@@ -1,23 +1,11 @@
-import { type Browser, expect, type Page, test } from '@playwright/test'
+import { expect, test } from '@playwright/test'
 import { checkAppearance } from './look.ts'
-import { ada, uniqueName, collectErrors, row } from './people.ts'
+import { ada, uniqueName, collectErrors, more, row, type, visitor } from './people.ts'
 
 test.use({ storageState: ada })
 
 /** Converts an invite link from the server to a URL relative to the test's base URL. */
 const here = (link: string) => `workshop#${link.split('#')[1]}`
-
-/** Opens a page in a new browser context that is not signed in. */
-async function visitor(browser: Browser, size = { width: 1280, height: 800 }) {
-  const context = await browser.newContext({ baseURL: process.env.CONSOLE_URL, storageState: { cookies: [], origins: [] }, viewport: size })
-  return context.newPage()
-}
-
-async function type(page: Page, text: string) {
-  await expect(page.getByText('Connected')).toBeVisible()
-  await page.locator('.xterm').click()
-  await page.keyboard.type(`${text}\n`)
-}
 
 const task = `# First steps
 
@@ -49,6 +37,7 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
     buffer: Buffer.from('Kurs 7b\r\n\r\nNachname;Vorname;E-Mail\r\nGroß;Jürgen;j@example.org\r\nLovelace;Ada;\r\n', 'latin1'),
   })
   await expect(dialog.getByLabel('Participants')).toHaveValue('Jürgen Groß <j@example.org>\nAda Lovelace')
+  await expect(dialog).toContainText('windows-1252 was assumed')
   await dialog.getByLabel('Instructions').fill(task)
   await checkAppearance(page, 'workshop-new')
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
@@ -101,7 +90,7 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
   expect(errors).toEqual([])
 
   await page.getByRole('link', { name }).click()
-  await page.getByRole('button', { name: 'Extend by 1 hour' }).click()
+  await more(page, 'Extend by 1 hour')
   await expect(page.getByText(`Workshop ${name} extended`)).toBeVisible()
   await page.getByRole('button', { name: 'More' }).click()
   await page.getByRole('menuitem', { name: 'Delete workshop' }).click()
@@ -119,7 +108,7 @@ test('a workshop with a shared link, a shared laptop and a near deadline', async
   const { id, link } = await created.json()
   const laptop = await visitor(browser, { width: 390, height: 780 })
   await laptop.goto(here(link))
-  await expect(laptop.getByText('algebra')).toHaveCount(0) // the workshop's name is hidden until the visitor joins
+  await expect(laptop.getByRole('heading', { name })).toBeVisible()
   await checkAppearance(laptop, 'workshop-join')
   await laptop.getByLabel('Your name').fill('Grace')
   await laptop.getByRole('button', { name: 'Join', exact: true }).click()

@@ -161,6 +161,11 @@ func startAgent(user string) error {
 	if out, err := exec.Command("/system/busybox", "--install", "-s", "/bin").CombinedOutput(); err != nil {
 		return fmt.Errorf("install BusyBox: %w: %s", err, out)
 	}
+	if _, err := os.Stat("/system/home"); err == nil {
+		if err := persist(user); err != nil {
+			return err
+		}
+	}
 	agent := exec.Command("/bin/sh", "-c", vmidentity.StartScript())
 	agent.Env = []string{"PATH=/bin"}
 	out, err := agent.CombinedOutput()
@@ -168,6 +173,22 @@ func startAgent(user string) error {
 		return fmt.Errorf("%w: %s", err, out)
 	}
 	return nil
+}
+
+// persist mounts /home from the disk, enables terminals, and powers off when the power button is pressed.
+func persist(user string) error {
+	buttons, _ := filepath.Glob("/sys/bus/acpi/devices/LNXPWRBN:*/input/*/event*")
+	for _, button := range buttons {
+		go func() {
+			f, _ := os.Open("/dev/input/" + filepath.Base(button))
+			if _, err := f.Read(make([]byte, 64)); err == nil {
+				unix.Sync()
+				_ = unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
+			}
+		}()
+	}
+	return errors.Join(unix.Mount("", "/system", "", unix.MS_REMOUNT, ""), os.MkdirAll("/system/home/"+user, 0o777), unix.Mount("/system/home", "/home", "", unix.MS_BIND, ""),
+		os.MkdirAll("/dev/pts", 0o755), unix.Mount("pts", "/dev/pts", "devpts", 0, ""))
 }
 
 // door returns an SSH configuration that authenticates the configured user by public key.
