@@ -209,8 +209,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
 	}
-	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
-	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keys.vms, SSHAddress: cfg.VMSSHAddress})
+	s.setUpVMs(&cfg, keys.vms)
 	s.Liveness = liveness.New(s.Cluster, cfg.Presences)
 	s.Membership = membership.New(s.Cluster, s.Templates, s.Liveness, membership.Config{
 		Members: cfg.Members, Tokens: cfg.Tokens, Authority: cfg.Authority, Gate: cfg.Gate,
@@ -239,6 +238,11 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s.connectCallbacks()
 	return s, errors.Join(s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg))
+}
+
+func (s *Server) setUpVMs(cfg *Config, keySecret []byte) {
+	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
+	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
 }
 
 func (s *Server) loadCeilings(ctx context.Context, cfg *Config) (err error) {

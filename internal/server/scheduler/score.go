@@ -11,7 +11,6 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	v.Free = v.Limit.Sub(n.Allocated)
 	if r.VMs != nil {
 		r.VMs.ByNode[n.ID].narrow(&v)
-		v.Warm = 0 // a VM cannot use a warm sandbox
 	}
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)

@@ -27,6 +27,7 @@ type VMHosts struct {
 
 // narrow applies the host's memory limits to a verdict.
 func (h VMHost) narrow(v *Verdict) {
+	v.Warm = 0 // a VM cannot use a warm sandbox
 	limit := h.MemoryLimit
 	if physical := h.Physical.MemoryBytes; physical > 0 && v.Want.MemoryBytes > physical { // the kernel rejects such an allocation
 		limit = min(cmp.Or(limit, physical), physical)

@@ -51,8 +51,13 @@ func collected(t *testing.T, folder string, g fakeGuest) (files []string, proble
 
 func TestNamesAreSafeAndOmissionsAreReported(t *testing.T) {
 	files, problems := collected(t, "1 A/B", fakeGuest{
-		{Name: "Ü.txt", Size: 4}, {Name: "ü.txt"}, {Name: `..\x`}, {Name: "nul.c"},
-		{Name: "key", Kind: "link"}, {Name: "big", Size: maxBytes}, {Name: "short", Size: 5},
+		{Name: "Ü.txt", Size: 4},
+		{Name: "ü.txt"},
+		{Name: `..\x`},
+		{Name: "nul.c"},
+		{Name: "key", Kind: "link"},
+		{Name: "big", Size: maxBytes},
+		{Name: "short", Size: 5},
 	})
 	if want := []string{"1 A_B/", "1 A_B/Ü.txt", "1 A_B/2_ü.txt", "1 A_B/.._x", "1 A_B/_nul.c", "1 A_B/short", "PROBLEMS.txt"}; !slices.Equal(files, want) {
 		t.Errorf("files %q; want %q", files, want)

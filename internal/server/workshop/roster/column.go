@@ -30,7 +30,7 @@ const (
 
 // titles maps the keys of recognized column titles to their meaning.
 //
-//nolint:gochecknoglobals,misspell // a table in several languages, never written
+//nolint:gochecknoglobals // a table in several languages, never written
 var titles = sync.OnceValue(func() map[string]column {
 	out := make(map[string]column)
 	for c, words := range map[column]string{
