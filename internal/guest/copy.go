@@ -27,6 +27,8 @@ type copyRequest struct {
 	dir  bool
 	// uid and gid own the copied files and any directories created for them.
 	uid, gid int
+	// keepOwners replaces them with those of each entry.
+	keepOwners bool
 	// mode replaces the archive's permissions, unless it is -1.
 	mode int64
 }
@@ -102,7 +104,7 @@ func (s *Server) copyRequest(q url.Values) (*copyRequest, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &copyRequest{mode: -1}
+	c := &copyRequest{mode: -1, keepOwners: q.Has("keep_owners") && q.Get("owner") == ""}
 	if c.source, err = parseCopySource(q.Get("src")); err != nil {
 		return nil, err
 	}

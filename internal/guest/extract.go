@@ -41,6 +41,9 @@ func (x *extractor) entry(h *tar.Header) error {
 	if !ok {
 		return nil
 	}
+	if x.keepOwners {
+		x.uid, x.gid = h.Uid, h.Gid
+	}
 	if err := x.open(rel == "" && h.Typeflag != tar.TypeDir); err != nil {
 		return err
 	}

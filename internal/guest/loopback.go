@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/guest/interpreter"
 )
 
 const (
@@ -64,6 +66,13 @@ func (s *Server) dialLoopback(r *http.Request) (net.Conn, error) {
 	var refused []error
 	for _, host := range hosts {
 		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.FormatUint(port, 10)))
+		if err == nil {
+			return c, nil
+		}
+		refused = append(refused, err)
+	}
+	if port == interpreter.Port && s.cfg.Init {
+		c, err := s.interpreter.dial(ctx, s.reaper)
 		if err == nil {
 			return c, nil
 		}

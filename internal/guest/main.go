@@ -8,8 +8,11 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"syscall"
 
+	"github.com/cloister-dev/cloister/internal/guest/interpreter"
+	"github.com/cloister-dev/cloister/internal/guest/mcpgateway"
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
 )
 
@@ -21,6 +24,14 @@ func Called() bool { return filepath.Base(os.Args[0]) == agentName }
 
 // Main runs the agent with the process's arguments, and returns its exit code.
 func Main() int {
+	if tool := findTool(os.Args[1:]); tool != nil {
+		runtime.GOMAXPROCS(maxProcs)
+		if err := tool(context.Background()); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+		return 0
+	}
 	flags := flag.NewFlagSet(agentName, flag.ExitOnError)
 	addr := flags.String("addr", fmt.Sprintf(":%d", DefaultPort), "address to listen on")
 	verbose := flags.Bool("log", false, "also write the log to standard error")
@@ -54,6 +65,20 @@ func Main() int {
 		return 1
 	}
 	return 0
+}
+
+// findTool returns the other program in this binary that the arguments select, or nil.
+func findTool(args []string) func(context.Context) error {
+	if len(args) == 0 {
+		return nil
+	}
+	switch args[0] {
+	case interpreter.Command:
+		return func(ctx context.Context) error { return interpreter.Run(ctx, DefaultPort, args[1:]) }
+	case mcpgateway.Command:
+		return func(ctx context.Context) error { return mcpgateway.Run(ctx, args[1:]) }
+	}
+	return nil
 }
 
 // discardFatalSignals stops other processes from killing the agent, and with it the sandbox. It does not use signal.Ignore, because

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/guest/oom"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
@@ -87,7 +88,7 @@ func (p *proc) endEvent() *process.ProcessEvent {
 		end.Error = &end.Status
 	}
 	if p.memory != "" {
-		end.ExitCode = int32(killedExit)
+		end.ExitCode = int32(oom.KilledExit)
 		text := end.Status + ": " + p.memory
 		end.Error = &text
 	}
@@ -108,7 +109,7 @@ func statusText(status syscall.WaitStatus) string {
 
 // collected is called by the reaper with the exit status.
 func (p *proc) collected(status syscall.WaitStatus) {
-	p.status, p.memory = status, outOfMemory(p.pid, status, p.startedAt)
+	p.status, p.memory = status, oom.Explain(p.pid, status, p.startedAt)
 	close(p.exited)
 	p.limitOutputWait()
 }

@@ -68,6 +68,8 @@ type Server struct {
 	idle     idleReleaser
 	marked   atomic.Bool // /run/e2b/.E2B_SANDBOX has been written
 	handler  http.Handler
+
+	interpreter onDemandInterpreter
 }
 
 // New returns an agent that is not yet running.

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/guest/oom"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
@@ -93,7 +94,7 @@ func findProgram(name, dir string, env []string) (string, error) {
 
 // spawn starts c in a new session and process group, so that a kill reaches its children.
 func spawn(r *reaper, c *command) (*proc, error) {
-	p := &proc{config: c.config, tag: c.tag, exited: make(chan struct{}), done: make(chan struct{}), startedAt: uptime()}
+	p := &proc{config: c.config, tag: c.tag, exited: make(chan struct{}), done: make(chan struct{}), startedAt: oom.Uptime()}
 	var theirs []*os.File
 	var err error
 	if c.size != nil {

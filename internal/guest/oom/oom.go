@@ -1,4 +1,5 @@
-package guest
+// Package oom finds out-of-memory kills in the kernel log. It has no state.
+package oom
 
 import (
 	"bytes"
@@ -11,24 +12,24 @@ import (
 )
 
 const (
-	// killedExit is the exit code of a shell whose last command was killed by SIGKILL.
-	killedExit = 128 + int(syscall.SIGKILL)
+	// KilledExit is the exit code of a shell whose last command was killed by SIGKILL.
+	KilledExit = 128 + int(syscall.SIGKILL)
 
 	klogReadAll = 3
 	klogBytes   = 128 << 10
 )
 
-// uptime returns the time on the clock of the kernel log.
-func uptime() time.Duration {
+// Uptime returns the time on the clock of the kernel log.
+func Uptime() time.Duration {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // every kernel has this clock
 	return time.Duration(now.Nano())
 }
 
-// outOfMemory returns a message for users if the kernel log shows that a process was OOM-killed, or that it was a shell whose command was.
+// Explain returns a message for users if the kernel log shows that a process was OOM-killed, or that it was a shell whose command was.
 // Otherwise it returns "".
-func outOfMemory(pid int, status syscall.WaitStatus, begun time.Duration) string {
-	shell := status.Exited() && status.ExitStatus() == killedExit
+func Explain(pid int, status syscall.WaitStatus, begun time.Duration) string {
+	shell := status.Exited() && status.ExitStatus() == KilledExit
 	if !shell && (!status.Signaled() || status.Signal() != syscall.SIGKILL) {
 		return ""
 	}

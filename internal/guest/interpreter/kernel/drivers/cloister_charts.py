@@ -1,0 +1,144 @@
+"""Describes a matplotlib figure in the chart format of the E2B SDKs."""
+import re
+
+from matplotlib import dates
+from matplotlib.collections import PathCollection
+from matplotlib.container import BarContainer
+from matplotlib.patches import PathPatch, Wedge
+
+
+def describe(figure):
+    charts = [describe_axes(axes) for axes in figure.axes if axes.get_label() != "<colorbar>"]
+    title = figure._suptitle and figure._suptitle.get_text()
+    if len(charts) == 1:
+        return {**charts[0], "title": charts[0]["title"] or title}
+    return {"type": "superchart", "title": title, "elements": charts} if charts else None
+
+
+def describe_axes(axes):
+    chart = {"type": "unknown", "title": axes.get_title() or None, "elements": []}
+    for kind, find in (("pie", wedges), ("bar", bars), ("box_and_whisker", boxes), ("scatter", dots), ("line", lines)):
+        elements = list(find(axes))
+        if elements:
+            chart.update(type=kind, elements=elements)
+            break
+    if chart["type"] in ("unknown", "pie"):
+        return chart
+    order = (axes.xaxis, axes.yaxis)
+    if chart["type"] == "bar" and bar_groups(axes)[0].orientation == "horizontal":
+        order = order[::-1]  # x describes the labels, and y the values
+    for name, axis in zip("xy", order):
+        label = axis.get_label_text()
+        unit = re.search(r"\(([^)]+)\)|\[([^\]]+)\]", label)
+        chart[f"{name}_label"], chart[f"{name}_unit"] = label or None, unit and (unit[1] or unit[2])
+        if chart["type"] in ("line", "scatter"):
+            chart[f"{name}_ticks"] = values(axis, axis.get_majorticklocs())
+            chart[f"{name}_tick_labels"] = list(ticks(axis).values())
+            chart[f"{name}_scale"] = scale(axis)
+    return chart
+
+
+def scale(axis):
+    converter = type(axis.get_converter() if hasattr(axis, "get_converter") else axis.converter).__name__
+    if "Date" in converter or "Period" in converter:
+        return "datetime"
+    return "categorical" if "Category" in converter else axis.get_scale()
+
+
+def values(axis, positions):
+    if scale(axis) != "datetime":
+        return list(positions)
+    if getattr(axis, "freq", None):  # pandas counts periods instead of days
+        from pandas import Period
+
+        return [Period(ordinal=int(at), freq=axis.freq).to_timestamp().tz_localize("UTC") for at in positions]
+    return [dates.num2date(at) if at == at else None for at in positions]
+
+
+def ticks(axis):
+    positions = axis.get_majorticklocs()
+    return dict(zip(positions, axis.get_major_formatter().format_ticks(positions)))
+
+
+def labeler(axis):
+    """Returns a function that names a position: by its category if the axis has any, and otherwise by its value."""
+    names = ticks(axis)
+    if names and type(axis.get_major_locator()).__name__ in ("StrCategoryLocator", "FixedLocator"):
+        return lambda at: names[min(names, key=lambda tick: abs(tick - at))]
+    if scale(axis) == "datetime":
+        return lambda at: values(axis, [at])[0]
+    return lambda at: f"{at:.12g}"
+
+
+def name_of(artist, default):
+    label = artist.get_label()
+    return label if label and not label.startswith("_") else default
+
+
+def points(axes, pairs):
+    def column(axis, positions):
+        if scale(axis) == "categorical":
+            return axis.get_major_formatter().format_ticks(positions)
+        return values(axis, positions)
+
+    return list(zip(column(axes.xaxis, pairs[:, 0]), column(axes.yaxis, pairs[:, 1])))
+
+
+def lines(axes):
+    drawn = [line for line in axes.lines if len(line.get_xydata()) and line.get_transform() == axes.transData]
+    for i, line in enumerate(drawn):
+        yield {"label": name_of(line, f"Line {i}"), "points": points(axes, line.get_xydata())}
+
+
+def dots(axes):
+    for i, group in enumerate(group for group in axes.collections if isinstance(group, PathCollection)):
+        yield {"label": name_of(group, f"Group {i}"), "points": points(axes, group.get_offsets())}
+
+
+def wedges(axes):
+    for patch in axes.patches:
+        if isinstance(patch, Wedge):
+            yield {"label": patch.get_label(), "angle": round(float(abs(patch.theta2 - patch.theta1)), 4), "radius": patch.r}
+
+
+def bar_groups(axes):
+    return [group for group in axes.containers if isinstance(group, BarContainer)]
+
+
+def bars(axes):
+    for i, group in enumerate(bar_groups(axes)):
+        across = int(group.orientation == "horizontal")
+        label = labeler((axes.xaxis, axes.yaxis)[across])
+        for bar in group:
+            size = (bar.get_width(), bar.get_height())
+            yield {"label": label(bar.get_xy()[across] + size[across] / 2), "group": name_of(group, f"Group {i}"), "value": size[1 - across]}
+
+
+def boxes(axes):
+    """Recognizes boxes by their shape, because matplotlib does not retain their statistics."""
+    strokes = [line.get_xydata() for line in axes.lines if line.get_linestyle() != "None"]
+    outlines = strokes + [patch.get_path().vertices for patch in axes.patches if isinstance(patch, PathPatch)]
+    segments = [stroke for stroke in strokes if len(stroke) == 2]
+    for outline in outlines:
+        if len(outline) not in (5, 6, 11, 12) or (outline[0] != outline[-1]).any():  # a notch adds six corners
+            continue
+        across = int(outline[0, 0] == outline[1, 0])
+        center, along = outline[:2, across].mean(), 1 - across
+
+        def centered(shapes):
+            return [shape for shape in shapes if len(shape) and abs(shape[:, across].mean() - center) < 1e-9]
+
+        whiskers = [s[1, along] for s in centered(segments) if s[0, across] == s[1, across]]
+        crossbars = [s[0, along] for s in centered(segments) if s[0, across] != s[1, across]]  # the caps, if any, and then the median
+        if len(whiskers) != 2 or not crossbars:
+            continue
+        markers = centered(line.get_xydata() for line in axes.lines if line.get_linestyle() == "None")
+        yield {
+            "label": labeler((axes.xaxis, axes.yaxis)[across])(center),
+            "min": min(whiskers),
+            "first_quartile": outline[:, along].min(),
+            "median": crossbars[2 if len(crossbars) > 2 else 0],
+            "third_quartile": outline[:, along].max(),
+            "max": max(whiskers),
+            "outliers": [at for shape in markers for at in shape[:, along] if not min(whiskers) <= at <= max(whiskers)],
+        }

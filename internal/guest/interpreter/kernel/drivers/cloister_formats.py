@@ -1,0 +1,80 @@
+"""Adds the formats json, data and chart to results, and displays Pillow images that are shown or saved."""
+import datetime
+import functools
+import math
+import os
+import sys
+
+from IPython.core.formatters import BaseFormatter
+from IPython.display import display
+
+
+def plain(value):
+    """Converts a value to what JSON can represent."""
+    if value is None or isinstance(value, (str, int)):
+        return value
+    if isinstance(value, float):
+        return value if math.isfinite(value) else None
+    if isinstance(value, dict):
+        return {str(plain(key)): plain(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple, set)):
+        return [plain(item) for item in value]
+    kind = type(value).__name__
+    if kind in ("NaTType", "NAType"):
+        return None
+    if isinstance(value, (datetime.date, datetime.time)):
+        return value.isoformat()
+    if type(value).__module__.startswith("numpy") and hasattr(value, "tolist") and kind != "datetime64":
+        return plain(value.tolist())
+    return str(value)
+
+
+def chart(figure):
+    import cloister_charts
+
+    return cloister_charts.describe(figure)
+
+
+class Formatter(BaseFormatter):
+    """Formats the instances of some classes, without importing their module."""
+
+    def __init__(self, module, classes, convert):
+        super().__init__()
+        self.module, self.classes, self.convert = module, classes, convert
+
+    def __call__(self, value):
+        module = sys.modules.get(self.module)
+        if not any(isinstance(value, getattr(module, name, ())) for name in self.classes):
+            return None
+        try:
+            return plain(self.convert(value))
+        except Exception as error:  # The cell itself has succeeded.
+            print(f"The data of this {type(value).__name__} was not extracted: {error!r}", file=sys.stderr)
+            return None
+
+
+def display_images():
+    try:
+        from PIL.Image import Image
+    except ImportError:
+        return
+    original = Image.save
+
+    @functools.wraps(original)
+    def save(image, fp, *args, **kwargs):
+        original(image, fp, *args, **kwargs)
+        by_cell = sys._getframe(1).f_globals.get("__name__") == "__main__"  # savefig would display each figure twice
+        if by_cell and isinstance(fp, (str, os.PathLike)) and image.mode in ("1", "L", "LA", "P", "RGB", "RGBA"):
+            display(image)
+
+    Image.save = save
+    Image.show = lambda image, *args, **kwargs: display(image)
+
+
+def install(shell):
+    shell.display_formatter.formatters.update({
+        "application/vnd.cloister.json+json": Formatter("builtins", ["list", "dict"], lambda value: value),
+        "application/vnd.cloister.data+json": Formatter("pandas", ["DataFrame"], lambda frame: {name: column.tolist() for name, column in frame.items()}),
+        "application/vnd.cloister.chart+json": Formatter("matplotlib.figure", ["Figure"], chart),
+    })
+    display_images()

@@ -1,0 +1,172 @@
+"""The Python driver; driver.go describes the protocol.
+
+It runs ipykernel's kernel and shell without their ZeroMQ sockets, whose threads and system calls take most of a short cell's time.
+"""
+import asyncio
+import base64
+import functools
+import gc
+import io
+import json
+import logging
+import os
+import random
+import signal
+import sys
+import tempfile
+import threading
+import types
+
+sys.modules["debugpy"] = None  # The debugger doubles the start time, and no client can use it.
+from ipykernel.ipkernel import IPythonKernel
+from jupyter_client.session import Session
+from tornado.ioloop import IOLoop
+from traitlets.config import Config
+
+import cloister_formats
+
+REQUESTS, EVENTS = 3, 4
+
+
+class Generator:
+    """A module's global random generator. A new sandbox reseeds it, unless the user has seeded it."""
+
+    def __init__(self, module, set_state):
+        self.seed, self.seeded = module.seed, False
+        for name in ("seed", set_state):
+            setattr(module, name, self.watch(getattr(module, name), module))
+
+    def watch(self, function, module):
+        @functools.wraps(function)
+        def watched(*args, **kwargs):
+            self.seeded = any(value is not None for value in (*args, *kwargs.values()))
+            return function(*args, **kwargs)
+
+        watched.__module__, watched.__qualname__ = module.__name__, function.__name__  # for pickle
+        return watched
+
+
+generators = [Generator(random, "setstate")]
+try:
+    import numpy.random
+
+    generators.append(Generator(numpy.random, "set_state"))
+except ImportError:
+    pass
+
+
+def reseed():
+    for generator in generators:
+        if not generator.seeded:
+            generator.seed()
+    tempfile._name_sequence = None
+    if "ssl" in sys.modules:
+        sys.modules["ssl"].RAND_add(os.urandom(48), 48)
+
+
+def apply_env(entries):
+    for entry in entries.split("\0")[:-1]:
+        name, is_set, value = entry.partition("=")
+        if is_set:
+            os.environ[name] = value
+        else:
+            os.environ.pop(name, None)
+        if name == "E2B_SANDBOX_ID":
+            reseed()
+        elif name == "PYTHONPATH":
+            sys.path[:0] = [path for path in value.split(":") if path not in sys.path]
+
+
+def encode(value):
+    return base64.b64encode(value).decode() if isinstance(value, bytes) else cloister_formats.plain(value)
+
+
+class PipeSession(Session):
+    """Writes the kernel's messages to the pipe for events."""
+
+    events = open(EVENTS, "wb", closefd=False)
+
+    def msg(self, msg_type, content=None, *args, **kwargs):
+        return {"msg_type": msg_type, "header": {"msg_type": msg_type}, "content": content or {}}
+
+    def send(self, stream, msg_or_type, content=None, *args, **kwargs):
+        message = msg_or_type if isinstance(msg_or_type, dict) else self.msg(msg_or_type, content)
+        if message["msg_type"] not in ("display_data", "execute_result", "error", "finished"):
+            return
+        for output in (sys.__stdout__, sys.__stderr__):
+            if not output.closed:
+                output.flush()
+        # The first newline ends an event that an interrupt cut short.
+        self.events.write(b"\n%s\n" % json.dumps({**message["content"], "type": message["msg_type"]}, default=encode).encode())
+        self.events.flush()
+
+
+def ignore(*_):
+    """Unlike SIG_IGN, child processes do not inherit it."""
+
+
+class Kernel(IPythonKernel):
+    async def run_cell(self, code):
+        try:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            await self.do_execute(code, silent=False)
+        except (KeyboardInterrupt, asyncio.CancelledError):
+            pass
+        finally:
+            signal.signal(signal.SIGINT, ignore)
+
+    def preload(self):
+        """Does the slow first-time work of the usual libraries before a template's checkpoint."""
+        import matplotlib.pyplot as plt
+        import pandas
+
+        frame = pandas.read_csv(io.StringIO("a,b\n1,2.5"))
+        for value in (frame.describe(), frame.plot().figure):
+            self.shell.display_formatter.format(value)
+        plt.close("all")
+        self.shell.execution_count = 0
+        gc.collect()
+        gc.freeze()  # A collection would write to, and so copy, the pages that sandboxes share.
+
+
+def create_kernel():
+    config = Config()
+    config.IPKernelApp.name = "ipykernel"  # Libraries detect a notebook by this section.
+    config.HistoryManager.enabled = False
+    config.PlainTextFormatter.max_seq_length = 0
+    os.environ.setdefault("MPLBACKEND", "module://matplotlib_inline.backend_inline")
+    kernel = Kernel.instance(config=config, session=PipeSession(), log=logging.Logger("kernel", logging.ERROR))
+    kernel.io_loop = IOLoop.current()
+    kernel.shell_channel_thread = types.SimpleNamespace(parent_thread=threading.main_thread())  # ipykernel 7 reads it for await
+    del sys.modules["debugpy"]
+    cloister_formats.install(kernel.shell)
+    return kernel
+
+
+async def serve(directory):
+    def read(name):
+        with open(os.path.join(directory, name), "rb", buffering=0) as file:
+            return file.read().decode()
+
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, ignore)  # An interrupt must wake a cell that awaits.
+    for descriptor in (REQUESTS, EVENTS):
+        os.set_inheritable(descriptor, False)
+    sys.stdout.reconfigure(encoding="utf-8", errors="replace", line_buffering=True)
+    kernel = create_kernel()
+    packages = (i for i, path in enumerate(sys.path) if path.endswith("-packages"))
+    sys.path.insert(next(packages, 0), "")  # after the standard library, as in a notebook
+    requests = asyncio.Queue()
+    asyncio.get_running_loop().add_reader(REQUESTS, lambda: requests.put_nowait(os.read(REQUESTS, 1)))
+    while not kernel.shell.exit_now:
+        kernel.session.send(None, "finished")
+        if not await requests.get():
+            break
+        apply_env(read("env"))
+        await kernel.run_cell(read("cell"))
+    os._exit(0)  # without waiting for the user's threads
+
+
+if __name__ == "__main__":
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    loop.run_until_complete(serve(sys.argv.pop()))
