@@ -260,7 +260,7 @@ func TestBuildCancelled(t *testing.T) {
 
 func TestBuildRejectsInvalidInput(t *testing.T) {
 	_, w := newBuilder(t)
-	bad := project(t, "FROM a\nCOPY --from=b x y\n")
+	bad := project(t, "FROM a\nCOPY --from=0 x y\n")
 	empty := t.TempDir()
 	missing := project(t, "FROM a\nRUN x\nCOPY nope /\n")
 	for _, tc := range []struct {
@@ -271,7 +271,7 @@ func TestBuildRejectsInvalidInput(t *testing.T) {
 		{[]string{"-n", "a", "x", "y"}, "expected one directory or Dockerfile"},
 		{[]string{"-n", "a", filepath.Join(empty, "nope")}, "no such file"},
 		{[]string{"-n", "a", empty}, "has no Dockerfile and no e2b.Dockerfile"},
-		{[]string{"-n", "a", bad}, bad + "/Dockerfile: Dockerfile, line 2: COPY --from=b"},
+		{[]string{"-n", "a", bad}, bad + "/Dockerfile: Dockerfile, line 2: --from=0"},
 		{[]string{"-n", "a", missing}, `line 3: "nope": no such file`},
 		{[]string{"-n", "a", "--cpu", "-1", missing}, `--cpus: value "-1"`},
 		{[]string{"-n", "a", "--memory", "x", missing}, `size "x"`},

@@ -52,7 +52,7 @@ type Planned struct {
 type Source struct {
 	// Path is a file, a directory or a pattern below the context's root, in the form of path.Match.
 	Path string
-	// Add rejects archives, which Docker's ADD would unpack.
+	// Add unpacks archives.
 	Add bool
 	// Exclude are .dockerignore-style patterns, relative to Path.
 	Exclude []string
@@ -69,6 +69,8 @@ type Options struct {
 	Args map[string]string
 	// FromTemplate means that a template replaces the image in FROM, which is then optional.
 	FromTemplate bool
+	// Target is the stage to build. Empty means the last.
+	Target string
 	// MaxBytes limits variable expansion, for untrusted Dockerfiles. 0 means unlimited.
 	MaxBytes int
 }
@@ -146,21 +148,17 @@ type reader struct {
 	// escape is the escape character that the Dockerfile chose.
 	escape rune
 	from   bool
-	// outer are the ARGs before FROM, build the ARGs after it, and env the variables set by ENV.
-	outer, build, env map[string]string
-	// deferred are the variables whose ENV refers to a variable of the base image. Only the sandbox can expand them.
-	deferred   map[string]bool
-	declared   []string
-	used       map[string]bool
-	shell      []string // of SHELL; nil for the default
-	user, dir  bool
-	entry, cmd *instructions.ShellDependantCmdLine
+	// outer are the ARGs before FROM.
+	outer  map[string]string
+	used   map[string]bool
+	stages []*stage
+	*stage // the current one
 }
 
 func newReader(opt Options, escape rune) *reader {
 	return &reader{
 		opt: opt, lex: shell.NewLex(escape), escape: escape, outer: platform(), budget: expansionBudget{limit: float64(opt.MaxBytes)},
-		build: map[string]string{}, env: map[string]string{}, deferred: map[string]bool{}, used: map[string]bool{},
+		stage: newStage(), used: map[string]bool{},
 	}
 }
 
@@ -189,7 +187,7 @@ func (d *reader) plan(p Planned) {
 	for _, arg := range p.Args {
 		d.budget.used += float64(len(arg))
 	}
-	d.out.Steps = append(d.out.Steps, p)
+	d.steps = append(d.steps, p)
 }
 
 // finish adds the steps that follow the last instruction.
@@ -200,11 +198,24 @@ func (d *reader) finish() (*Dockerfile, error) {
 		}
 		d.begin()
 	}
+	if d.opt.Target != "" {
+		i := d.named(d.opt.Target)
+		if i < 0 {
+			return nil, lineError(0, "no stage is called %s", d.opt.Target)
+		}
+		d.stage = d.stages[i]
+	}
+	if d.mounts > 0 {
+		d.step(0, Run, "rm -rf "+MountDir, "root")
+	}
 	if !d.user {
 		d.step(0, User, "user")
 	}
 	if !d.dir {
 		d.step(0, WorkDir, "/home/user")
+	}
+	if err := d.assemble(); err != nil {
+		return nil, err
 	}
 	for _, s := range d.out.Steps {
 		if bad := slices.IndexFunc(s.Args, func(a string) bool { return !utf8.ValidString(a) }); bad >= 0 {
@@ -232,37 +243,6 @@ func (d *reader) proxy(name string) bool {
 	}
 	d.out.RunEnv[upper], d.out.RunEnv[strings.ToLower(name)] = d.opt.Args[name], d.opt.Args[name]
 	return true
-}
-
-// begin adds the steps that set the initial user and directory.
-func (d *reader) begin() {
-	d.from = true
-	d.step(0, User, "root")
-	d.step(0, WorkDir, "/")
-}
-
-func (d *reader) stage(s *instructions.Stage, line int) error {
-	if d.from && (len(d.out.Steps) > 2 || d.out.Image != "") {
-		return lineError(line, "a second FROM: multi-stage builds are not supported; build the first stage as a separate template or image and start from that")
-	}
-	if d.opt.FromTemplate {
-		d.warn(line, "FROM %s is ignored: a base template was specified", s.BaseName)
-		d.begin()
-		return nil
-	}
-	if s.Platform != "" {
-		d.warn(line, "--platform is ignored: the image is pulled for the host's architecture")
-	}
-	image, err := d.expand(d.lex, s.BaseName, d.outer, line)
-	if err != nil {
-		return err
-	}
-	if image == "" || strings.EqualFold(image, "scratch") {
-		return lineError(line, "FROM %q: expected an image with a shell, such as debian:trixie", image)
-	}
-	d.out.Image = image
-	d.begin()
-	return nil
 }
 
 // variables returns the variables for expansion after FROM. ENV overrides ARG.

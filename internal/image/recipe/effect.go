@@ -51,6 +51,8 @@ func Check(s Step) error {
 		return checkRun(s.Args)
 	case Copy:
 		return checkCopy(s)
+	case Stage, CopyFrom, Unpack, RunMount:
+		return checkExtended(s)
 	case Env:
 		return checkEnv(s.Args)
 	case WorkDir:

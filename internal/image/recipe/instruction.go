@@ -18,7 +18,7 @@ import (
 func (d *reader) instruction(in any, line int) error {
 	switch c := in.(type) {
 	case *instructions.Stage:
-		return d.stage(c, line)
+		return d.startStage(c, line)
 	case *instructions.ArgCommand:
 		return d.arg(c, line)
 	}
@@ -54,7 +54,8 @@ func (d *reader) instruction(in any, line int) error {
 }
 
 func (d *reader) run(c *instructions.RunCommand, line int) error {
-	if err := d.runFlags(c, line); err != nil {
+	mounts, err := d.runFlags(c, line)
+	if err != nil {
 		return err
 	}
 	command, err := d.commandLine(c.ShellDependantCmdLine, line)
@@ -64,27 +65,34 @@ func (d *reader) run(c *instructions.RunCommand, line int) error {
 	if strings.TrimSpace(command) == "" {
 		return lineError(line, "RUN without a command")
 	}
-	d.step(line, Run, d.withArguments(command), "")
+	kind := Run
+	if len(mounts) > 0 {
+		kind = RunMount
+	}
+	d.step(line, kind, append([]string{d.withArguments(command), ""}, mounts...)...)
 	return nil
 }
 
-// runFlags rejects flags that change the meaning of RUN, and warns about those that are only optimizations.
-func (d *reader) runFlags(c *instructions.RunCommand, line int) error {
-	if err := c.Expand(func(word string) (string, error) { return d.plain(word, line) }); err != nil {
-		return lineError(line, "%v", err)
-	}
-	for _, m := range instructions.GetMounts(c) {
-		switch m.Type {
-		case instructions.MountTypeCache, instructions.MountTypeTmpfs:
-			d.warn(line, "RUN --mount=type=%s is ignored: the command writes to the template's own files", m.Type)
-		case instructions.MountTypeBind, instructions.MountTypeSecret, instructions.MountTypeSSH:
-			return lineError(line, "RUN --mount=type=%s is not supported; COPY the files that the command needs, and remove them in the RUN that uses them", m.Type)
-		}
+// runFlags returns the mounts of a RUN, and rejects unsupported flags.
+func (d *reader) runFlags(c *instructions.RunCommand, line int) (mounts []string, err error) {
+	err = c.Expand(func(word string) (string, error) {
+		out, _, err := d.word(word, line)
+		return out, err
+	})
+	if err != nil {
+		return nil, lineError(line, "%v", err)
 	}
 	if n := instructions.GetNetwork(c); n != "" && n != instructions.NetworkDefault {
-		return lineError(line, "RUN --network=%s is not supported: every step runs with the network of a sandbox", n)
+		return nil, lineError(line, "RUN --network=%s is not supported: every step runs with the network of a sandbox", n)
 	}
-	return nil
+	for _, m := range instructions.GetMounts(c) {
+		arg, err := d.mount(m, line)
+		if err != nil {
+			return nil, err
+		}
+		mounts = append(mounts, arg)
+	}
+	return mounts, nil
 }
 
 // bashVariables are set by bash itself, whatever its environment. Docker's shell is sh, which does not set them.
@@ -95,17 +103,17 @@ func (d *reader) withArguments(command string) string {
 	var exported, given strings.Builder
 	for _, name := range d.declared {
 		if _, hidden := d.env[name]; !hidden && !d.deferred[name] && !slices.Contains(bashVariables, name) {
-			exported.WriteString(" " + name + "=" + quote(d.build[name]))
+			exported.WriteString(" " + name + "=" + Quote(d.build[name]))
 		}
 	}
 	vars := d.variables()
 	for _, name := range bashVariables {
 		if value, set := vars[name]; set {
-			given.WriteString(" " + name + "=" + quote(value))
+			given.WriteString(" " + name + "=" + Quote(value))
 		}
 	}
 	if given.Len() > 0 {
-		command = "env" + given.String() + " /bin/sh -c " + quote(command)
+		command = "env" + given.String() + " /bin/sh -c " + Quote(command)
 	}
 	if exported.Len() > 0 {
 		command = "export" + exported.String() + "\n" + command
@@ -150,7 +158,7 @@ func hereDocument(command string, files []instructions.ShellInlineFile) string {
 	if !strings.HasPrefix(text, "#!") {
 		return text
 	}
-	return `script=$(mktemp) && printf %s ` + quote(text) + ` > "$script" && chmod 755 "$script" && "$script" && rm "$script"`
+	return `script=$(mktemp) && printf %s ` + Quote(text) + ` > "$script" && chmod 755 "$script" && "$script" && rm "$script"`
 }
 
 // startCommand returns the command that Docker would run in a container of the image.
@@ -177,29 +185,34 @@ func (d *reader) start(c *instructions.ShellDependantCmdLine) string {
 }
 
 func (d *reader) copy(c *instructions.CopyCommand, line int) error {
-	if c.From != "" {
-		return lineError(line, "COPY --from=%s is not supported: a template has one stage; copy the files from the build context, or fetch them with RUN", c.From)
-	}
 	if c.Parents {
 		return lineError(line, "COPY --parents is not supported; copy each directory to its own destination")
 	}
-	return d.files(copied{SourcesAndDest: c.SourcesAndDest, owner: c.Chown, mode: c.Chmod, exclude: c.ExcludePatterns, line: line})
+	return d.files(copied{SourcesAndDest: c.SourcesAndDest, owner: c.Chown, mode: c.Chmod, exclude: c.ExcludePatterns, line: line, from: c.From})
 }
 
 func (d *reader) add(c *instructions.AddCommand, line int) error {
-	for _, src := range c.SourcePaths {
-		if strings.Contains(src, "://") || strings.HasPrefix(src, "git@") {
-			return lineError(line, "ADD %s: remote sources are not supported; use RUN with curl or git instead", src)
+	local := instructions.SourcesAndDest{DestPath: c.DestPath, SourceContents: c.SourceContents}
+	for _, word := range c.SourcePaths {
+		src, err := d.expand(d.lex, word, d.variables(), line)
+		if err != nil {
+			return err
+		}
+		if !strings.Contains(src, "://") && !strings.HasPrefix(src, "git@") {
+			local.SourcePaths = append(local.SourcePaths, word)
+		} else if err := d.download(c, src, line); err != nil {
+			return err
 		}
 	}
-	unpack := c.Unpack == nil || *c.Unpack
-	return d.files(copied{SourcesAndDest: c.SourcesAndDest, owner: c.Chown, mode: c.Chmod, exclude: c.ExcludePatterns, line: line, add: unpack})
+	unpack := valueOr(c.Unpack, true)
+	return d.files(copied{SourcesAndDest: local, owner: c.Chown, mode: c.Chmod, exclude: c.ExcludePatterns, line: line, add: unpack})
 }
 
 // copied is a COPY or an ADD.
 type copied struct {
 	instructions.SourcesAndDest
 	owner, mode string
+	from        string // a stage or an image; empty for the build context
 	exclude     []string
 	line        int
 	add         bool
@@ -237,8 +250,27 @@ func (d *reader) files(c copied) error {
 	for _, src := range sources {
 		src.Mode = symbolic
 		step := Step{Type: Copy, Args: []string{literal(src.Path + src.Name), dest, owner, octal}}
-		d.plan(Planned{Step: step, Line: c.line, Source: src})
+		if err := d.planCopy(Planned{Step: step, Line: c.line, Source: src}, c.from); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// planCopy adds a copy from the build context, or from a stage or an image.
+func (d *reader) planCopy(p Planned, from string) error {
+	if src := p.Source; from != "" && src.Name == "" {
+		if len(src.Exclude) > 0 || src.Mode != "" {
+			return lineError(p.Line, "COPY --from supports neither --exclude nor a symbolic --chmod; change the files with RUN")
+		}
+		origin, err := d.origin(from, p.Line)
+		if err != nil {
+			return err
+		}
+		p.Args[0] = src.Path
+		p.Type, p.Args, p.Source = CopyFrom, append(p.Args, origin), nil
+	}
+	d.plan(p)
 	return nil
 }
 
@@ -295,13 +327,13 @@ func (d *reader) permissions(word string, line int) (octal, symbolic string, err
 func join(args []string) string {
 	quoted := make([]string, 0, len(args))
 	for _, a := range args {
-		quoted = append(quoted, quote(a))
+		quoted = append(quoted, Quote(a))
 	}
 	return strings.Join(quoted, " ")
 }
 
-// quote quotes s as one shell word.
-func quote(s string) string {
+// Quote quotes s as one shell word.
+func Quote(s string) string {
 	plain := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:=@%+,", r)
 	}

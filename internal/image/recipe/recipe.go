@@ -28,7 +28,7 @@ const (
 
 // Step is one step of a recipe.
 type Step struct {
-	// Type is one of the five above.
+	// Type is one of the five above, or an extended type.
 	Type string `json:"type"`
 	// Args are, by type: COPY source, destination, owner or "", octal mode or ""; ENV name, value, name, value and so on;
 	// RUN command, and the user that runs it or ""; WORKDIR directory; USER user.

@@ -26,9 +26,10 @@ type Selection struct {
 	// Bytes is the size of all files.
 	Bytes int64
 	// Warning explains why no files were selected, which Docker does not treat as an error.
-	Warning string
-	entries []entry
-	context *Context
+	Warning  string
+	entries  []entry
+	archives []string // the entries to unpack
+	context  *Context
 }
 
 // Empty reports whether there is nothing to copy, not even a directory. The caller then skips the step.
@@ -108,6 +109,9 @@ func (p Planned) With(s *Selection, hash string) Step {
 	step.Args[0], step.FilesHash = literal(s.From), hash
 	if s.Directory && !isDir(step.Args[1]) {
 		step.Args[1] += "/"
+	}
+	if len(s.archives) > 0 {
+		step.Type, step.Args = Unpack, append(step.Args, s.archives...)
 	}
 	return step
 }

@@ -48,7 +48,6 @@ func TestSelect(t *testing.T) {
 		{src: Source{Path: "away"}, want: "!\"away\" is a link to \"/etc\": no such file in the build context"},
 		{src: Source{Path: "loop"}, want: "!too many levels"},
 		{src: Source{Path: "a[.py"}, want: "!syntax error in pattern"},
-		{src: Source{Path: "x.tar.gz", Add: true}, want: "!ADD \"x.tar.gz\": archives are not unpacked"},
 		{src: Source{Path: "x.tar.gz"}, want: "x.tar.gz 644 \x1f\x8b..\n"},
 		{src: Source{Path: "src", Exclude: []string{"[a"}}, want: "!--exclude"},
 	} {
@@ -273,16 +272,16 @@ func TestSymbolicChmod(t *testing.T) {
 	}
 }
 
-// ADD rejects an archive unless --unpack=false is set.
+// ADD unpacks an archive unless --unpack=false is set.
 func TestAddWithoutUnpacking(t *testing.T) {
 	c := tree(t, map[string]string{"a.tar.gz": "\x1f\x8b.."})
-	for flag, want := range map[string]string{"": "!", "--unpack=true ": "!", "--unpack=false ": "a.tar.gz"} {
+	for flag, want := range map[string]string{"": Unpack, "--unpack=true ": Unpack, "--unpack=false ": Copy} {
 		d, err := ParseDockerfile([]byte("FROM a\nADD "+flag+"a.tar.gz /x\n"), Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		s, err := c.Select(d.Steps[2].Source)
-		if want == "!" && !errors.Is(err, errdefs.ErrInvalid) || want != "!" && (err != nil || names(s) != want) {
+		if err != nil || d.Steps[2].With(s, "").Type != want {
 			t.Errorf("%q: %v, %v", flag, s, err)
 		}
 	}

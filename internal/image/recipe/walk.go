@@ -179,8 +179,12 @@ func (w *walk) empty(dir fs.FileInfo, why string) {
 // file adds a file under a name.
 func (w *walk) file(f found, name string) error {
 	if w.add {
-		if err := w.rejectArchive(f.at); err != nil {
+		archive, err := w.isArchive(f.at)
+		if err != nil {
 			return err
+		}
+		if archive {
+			w.into.archives = append(w.into.archives, name)
 		}
 	}
 	return w.entry(f.at, name, f.info)
@@ -263,19 +267,11 @@ func (w *walk) entry(at, name string, info fs.FileInfo) (err error) {
 	return nil
 }
 
-// rejectArchive rejects ADD of an archive. Docker would unpack it, and a plain copy would silently differ.
-func (w *walk) rejectArchive(at string) error {
-	archive, err := w.isArchive(at)
-	if archive {
-		return errdefs.Invalidf("ADD %q: archives are not unpacked; COPY it and RUN tar -xf", at)
-	}
-	return err
-}
-
 // isArchive detects tar archives by their header, compressed ones by magic number and name, and remote ones by name only.
 func (w *walk) isArchive(at string) (bool, error) {
 	base := path.Base(at)
-	named := strings.Contains(base, ".tar.") || slices.Contains([]string{".tgz", ".tbz", ".tbz2", ".txz", ".tzst"}, path.Ext(base))
+	named := path.Ext(strings.TrimSuffix(base, path.Ext(base))) == ".tar" && slices.Contains([]string{".gz", ".bz2", ".xz", ".zst"}, path.Ext(base)) ||
+		slices.Contains([]string{".tgz", ".tbz", ".tbz2", ".txz", ".tzst"}, path.Ext(base))
 	f, err := w.context.root.Open(at)
 	if errors.Is(err, errElsewhere) {
 		return named || path.Ext(base) == ".tar", nil

@@ -37,7 +37,6 @@ func TestPlanTemplateRejectsInvalidInput(t *testing.T) {
 	for want, ask := range map[string]client.PlanTemplateRequest{
 		"line 2: unknown instruction": {Dockerfile: "FROM a\nRNU b"},
 		"no such file":                {Dockerfile: "FROM a\nCOPY b /"},
-		"archives are not unpacked":   {Dockerfile: "FROM a\nADD b.tgz /", Files: []string{"b.tgz"}},
 		"below the build context":     {Dockerfile: "FROM a", Files: []string{"../b"}},
 		"both a file and a directory": {Dockerfile: "FROM a", Files: []string{"b", "b/c"}},
 		"more than 128 KiB":           {Dockerfile: strings.Repeat("#\n", 100_000)},

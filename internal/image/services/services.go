@@ -1,0 +1,112 @@
+// Package services finds the services that are enabled in an image, and derives shell commands that start them without systemd.
+//
+// The image is untrusted: the package only reads it, and the commands run in a sandbox. It has no state.
+package services
+
+import (
+	_ "embed"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/tree"
+)
+
+// Variable is the template variable that selects whether its builds start services.
+const Variable = "CLOISTER_SERVICES"
+
+// The values of Variable. Auto starts services unless the template has a start command.
+const (
+	Auto = "auto"
+	On   = "on"
+	Off  = "off"
+)
+
+const (
+	maxServices = 256
+	maxUnitSize = 64 << 10
+)
+
+//go:embed docker.sh
+var startDocker string
+
+// Service is an enabled service.
+type Service struct {
+	Name string
+	// Command starts the service as root and returns. If it is empty, Skipped is the reason.
+	Command, Skipped string
+
+	after []string
+}
+
+// Find returns the enabled services in the order in which to start them.
+func Find(t *tree.Tree) []Service {
+	enabled := map[string]bool{}
+	for _, p := range t.Glob("/etc/rc[23].d/S[0-9][0-9]?*") {
+		enabled[path.Base(p)[len("S00"):]] = true
+	}
+	for _, target := range []string{"multi-user", "default"} {
+		for _, p := range t.Glob("/etc/systemd/system/" + target + ".target.wants/?*.service") {
+			enabled[strings.TrimSuffix(path.Base(p), ".service")] = true
+		}
+	}
+	if t.Lookup("/usr/bin/dockerd") != nil || t.Lookup("/usr/sbin/dockerd") != nil { // RPM packages do not enable it
+		enabled["docker"] = true
+		delete(enabled, "containerd") // Docker starts its own
+	}
+	var ordered []Service
+	var visit func(name string)
+	seen := map[string]bool{}
+	visit = func(name string) {
+		if !enabled[name] || seen[name] || len(seen) == maxServices {
+			return
+		}
+		seen[name] = true
+		s := describe(t, name)
+		for _, other := range s.after {
+			visit(strings.TrimSuffix(other, ".service"))
+		}
+		ordered = append(ordered, s)
+	}
+	for _, name := range slices.Sorted(maps.Keys(enabled)) {
+		visit(name)
+	}
+	return ordered
+}
+
+func describe(t *tree.Tree, name string) Service {
+	u := readUnit(t, name)
+	s := Service{Name: name, after: strings.Fields(strings.Join(u["After"], " "))}
+	own, script := t.LookupLink("/etc/systemd/system/"+name+".service"), "/etc/init.d/"+name
+	switch {
+	case own != nil && own.Target == "/dev/null":
+		s.Skipped = "it is masked"
+	case managesHost(name):
+		s.Skipped = "it manages a host, which a sandbox does not need"
+	case name == "docker":
+		s.Command = startDocker
+	case u.unmetCondition(t) != "":
+		s.Skipped = u.unmetCondition(t) + " is not met"
+	case own == nil && t.Lookup(script) != nil: // a package's script waits for readiness and needs nothing from systemd
+		s.Command = recipe.Quote(script) + " start"
+	default:
+		var err error
+		if s.Command, err = u.command(); err != nil {
+			s.Skipped = err.Error()
+		}
+	}
+	return s
+}
+
+// managesHost reports whether a service is about hardware, booting or system maintenance. Ordinary packages pull in many of these.
+func managesHost(name string) bool {
+	const patterns = "systemd-* getty* console-* keyboard-* e2scrub* sudo procps kmod udev dbus hwclock* x11-common *dm gdm3 plymouth* bootlogs rmnologin " +
+		"rc.local networking network* NetworkManager* ModemManager wpa_supplicant avahi-* bluetooth cups* saned pulseaudio-* ufw firewalld nftables " +
+		"apparmor apport cgroupfs-mount chrony* ntp* cloud-* grub* snapd* ondemand dmesg unattended-upgrades binfmt-support lm-sensors sysstat rsync anacron"
+	return slices.ContainsFunc(strings.Fields(patterns), func(pattern string) bool {
+		ok, _ := path.Match(pattern, name)
+		return ok
+	})
+}

@@ -1,0 +1,73 @@
+package services
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/image/tree"
+)
+
+func withUnits(t *testing.T, units map[string]string) *tree.Tree {
+	t.Helper()
+	root := tree.New(tree.DefaultLimits())
+	for name, text := range units {
+		for _, dir := range []string{"/lib/systemd/system/", "/etc/systemd/system/multi-user.target.wants/"} {
+			if err := root.WriteFile(dir+name+".service", []byte("[Service]\n"+text+"\n"), tree.Attr{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return root
+}
+
+func TestOrderAndSkips(t *testing.T) {
+	root := withUnits(t, map[string]string{
+		"app": "After=db.service\nExecStart=x", "db": "After=app.service\nExecStart=x", "empty": "", "masked": "ExecStart=x",
+		"systemd-x": "ExecStart=x", "instance": "ExecStart=x %i", "unmet": "ConditionPathExists=/x\nExecStart=x",
+	})
+	if err := root.Symlink("/dev/null", "/etc/systemd/system/masked.service", tree.Attr{}); err != nil {
+		t.Fatal(err)
+	}
+	var started []string
+	for _, s := range Find(root) {
+		if s.Skipped == "" {
+			started = append(started, s.Name)
+		}
+	}
+	if !slices.Equal(started, []string{"db", "app"}) {
+		t.Errorf("got %v", started)
+	}
+}
+
+func TestUnitCommand(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "env"), []byte("# comment\nB=3 4\nC=\"5\""), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	text := strings.ReplaceAll(`Type=oneshot
+Environment="A=1 2"
+EnvironmentFile=DIR/env
+EnvironmentFile=-DIR/missing
+WorkingDirectory=DIR
+ExecStartPre=-false
+ExecStartPre=ls
+ExecStart=printf [%%s] $A ${B} \
+  x${C} "it's; *" $$A`, "DIR", dir)
+	out, err := exec.CommandContext(t.Context(), "sh", "-c", Find(withUnits(t, map[string]string{"x": text}))[0].Command).CombinedOutput()
+	if want := "env\n[1][2][3 4][x5][it's; *][$A]"; err != nil || string(out) != want {
+		t.Errorf("got %q, %v; want %q", out, err, want)
+	}
+}
+
+func FuzzUnit(f *testing.F) {
+	f.Add("User=u\nEnvironment=\"A=b c\"\nStateDirectory=d\nExecStart=-x 'y ${A}' \\\n $A")
+	f.Fuzz(func(t *testing.T, text string) {
+		if found := Find(withUnits(t, map[string]string{"x": text})); len(found) != 1 || (found[0].Command == "") == (found[0].Skipped == "") {
+			t.Errorf("got %+v, want either a command or a reason", found)
+		}
+	})
+}
