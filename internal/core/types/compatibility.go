@@ -18,15 +18,22 @@ type Compatibility struct {
 	// FiltersEgress means that the node enforces outbound rules. NeedsFilter means that the sandbox has such rules.
 	FiltersEgress bool `json:"-"`
 	NeedsFilter   bool `json:"needs_filter,omitempty"`
+	// BuildsStages means that the node has CapabilityStages. NeedsStages means that a build requires it.
+	BuildsStages bool `json:"-"`
+	NeedsStages  bool `json:"-"`
 }
 
 // CapabilityEgress is the engine capability with which a node announces that it enforces outbound rules.
 const CapabilityEgress = "egress_rules"
 
+// CapabilityStages is the engine capability with which a node announces that its builds support stages, mounts and services.
+const CapabilityStages = "build_stages"
+
 // Compatibility returns the properties that a checkpoint created on the node depends on.
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{
 		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
+		BuildsStages: n.BuildsStages,
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -40,7 +47,8 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 		return true
 	}
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
-		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter)
+		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
+		(m.BuildsStages || !source.NeedsStages)
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -84,6 +92,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return fmt.Sprintf("does not fit the checkpoint: its %s is %s, but the checkpoint was created by %s", m.Engine, m.EngineVersion, source.EngineVersion)
 	case source.NeedsFilter && !m.FiltersEgress:
 		return "runs an earlier version, which cannot enforce outbound rules: upgrade it"
+	case source.NeedsStages && !m.BuildsStages:
+		return "runs an earlier version, which cannot build this template: upgrade it"
 	case m.SecurityLevel < source.SecurityLevel:
 		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
 	}

@@ -156,4 +156,6 @@ type Node struct {
 	SecurityLevel int `json:"rights,omitempty"`
 	// FiltersEgress means that the node's version enforces outbound rules.
 	FiltersEgress bool `json:"filters_egress,omitempty"`
+	// BuildsStages means that the node has CapabilityStages.
+	BuildsStages bool `json:"builds_stages,omitempty"`
 }

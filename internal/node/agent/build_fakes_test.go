@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/fake"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/tree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
@@ -294,4 +295,8 @@ func messages(b *agentv1.GetBuildResponse) []string {
 
 func has(list []string, want string) bool {
 	return slices.ContainsFunc(list, func(s string) bool { return strings.Contains(s, want) })
+}
+
+func (*fakeImages) Inspect(_ context.Context, _ string, read func(*tree.Tree) error) error {
+	return read(tree.New(tree.DefaultLimits()))
 }

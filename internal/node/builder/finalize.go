@@ -29,15 +29,25 @@ const (
 
 // finalize composes the image, runs the start command and saves its checkpoint.
 func (r *run) finalize(ctx context.Context) (buildResult, error) {
-	r.bd.stage(stepFinalize, composeFrom, startFrom)
+	if !r.spec.plain() || r.spec.tools { // otherwise the base was all of the progress
+		r.bd.stage(stepFinalize, composeFrom, startFrom)
+	}
 	r.closeSandbox() // the next sandbox may need its capacity
 	im, err := r.compose(ctx, r.layers)
 	if err != nil {
 		return buildResult{}, err
 	}
+	if err := r.findServices(ctx, im.Digest); err != nil {
+		return buildResult{}, err
+	}
 	out := r.result(im)
-	if r.spec.start == "" && r.spec.ready == "" {
+	if !r.spec.hasCommands() && len(r.services) == 0 {
 		return out, nil
+	}
+	if r.spec.plain() {
+		if err := r.pin(ctx, r.spec, &im); err != nil {
+			return buildResult{}, err
+		}
 	}
 	r.bd.stage(stepFinalize, startFrom, 1)
 	out.engine = r.spec.engine
@@ -50,6 +60,10 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 		return out, nil
 	}
 	m, err := r.startAndSave(ctx)
+	if err != nil && !r.spec.hasCommands() && ctx.Err() == nil { // the recipe itself has succeeded
+		r.bd.output("warn", stepFinalize, fmt.Sprintf("building the template without running services: %v", err))
+		return r.result(im), nil
+	}
 	if err != nil {
 		return buildResult{}, err
 	}
@@ -67,7 +81,7 @@ func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 		}
 	}
 	id, ok := r.files.result(key)
-	if !ok || r.spec.force {
+	if !ok || r.spec.force || len(r.services) > 0 { // a service that failed gets another try, and the log shows the outcome
 		return nil, false
 	}
 	m, err := r.host.LinkCheckpoint(r.bd.id, id)
@@ -99,8 +113,14 @@ func (r *run) startAndSave(ctx context.Context) (*agentv1.Checkpoint, error) {
 // startGuest returns the settings for the start and ready commands.
 func (r *run) startGuest() types.GuestSettings { return *cmp.Or(r.spec.startGuest, &r.guest) }
 
-// startUp runs the start command and waits until the template is ready. It then detaches from the command, which keeps running.
+// startUp starts the services, runs the start command and waits until the template is ready. It then detaches from the command, which keeps running.
 func (r *run) startUp(ctx context.Context) error {
+	if started := r.startServices(ctx); !r.spec.hasCommands() {
+		if started == 0 {
+			return errdefs.Invalidf("none of them has started")
+		}
+		return nil
+	}
 	// The command must not have a deadline. The guest agent would kill it at that time, in every sandbox of the template.
 	run, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)

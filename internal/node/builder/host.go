@@ -6,6 +6,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/tree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -74,8 +75,9 @@ type Images interface {
 	recorder
 }
 
-// describer reads an image's configuration from its source, or the one that version 0.1 stored with the image.
+// describer reads an image's files, and its configuration from its source, or the one that version 0.1 stored with the image.
 type describer interface {
+	Inspect(ctx context.Context, digest string, read func(*tree.Tree) error) error
 	Describe(ctx context.Context, r image.Request) (image.Built, error)
 	Recorded(ctx context.Context, digest string) (image.Built, error)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/services"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -74,20 +76,16 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if o.base == "" {
 		r.config = bd.configFor(&base)
 	}
-	if o.plain() && (!o.tools || base.Missing.Install == "") {
-		return r.result(base.Image), r.installTools(ctx, &base.Missing)
-	}
-	if err := b.pin(ctx, o, &base.Image); err != nil {
-		return buildResult{}, failedAt(stepBase, err)
+	if !o.plain() || o.tools && base.Missing.Install != "" { // otherwise the base is the result
+		if err := b.pin(ctx, o, &base.Image); err != nil {
+			return buildResult{}, failedAt(stepBase, err)
+		}
 	}
 	defer r.closeSandbox()
 	if err := r.installTools(ctx, &base.Missing); err != nil {
 		return buildResult{}, failedAt(stepBase, err)
 	}
-	if r.keys, err = recipe.Keys(strings.Join(append([]string{o.cacheKey(base.Digest)}, r.layers...), " "), r.guest, o.steps); err != nil {
-		return buildResult{}, failedAt(stepBase, err)
-	}
-	if err := r.steps(ctx); err != nil {
+	if err := r.runStages(ctx); err != nil {
 		return buildResult{}, err
 	}
 	out, err := r.finalize(ctx)
@@ -135,9 +133,11 @@ type run struct {
 	spec *buildSpec
 	base image.Image
 	// config is the base image's configuration. Steps do not change it.
-	config *agentv1.ImageConfig
-	guest  types.GuestSettings // the current settings
-	keys   []string            // of each step's result
+	config   *agentv1.ImageConfig
+	guest    types.GuestSettings // the current settings
+	keys     []string            // of the current stage's results, by step index
+	stages   map[string]string   // the images of finished stages, by name
+	services []services.Service  // to start
 
 	layers   []string // of the steps so far, lowest first
 	sandbox  Sandbox  // nil: none is open
@@ -146,14 +146,24 @@ type run struct {
 	trusted  string // fingerprint of the step-installed certificates that the sandbox trusts
 }
 
-// steps runs all steps. Cached steps are only looked up, and the rest run in one sandbox.
-func (r *run) steps(ctx context.Context) error {
+// enterStep reports the progress at the start of a step.
+func (r *run) enterStep(i int) {
+	part := (composeFrom - stepsFrom) / float64(len(r.spec.steps))
+	r.bd.stage(strconv.Itoa(i+1), stepsFrom+float64(i)*part, stepsFrom+float64(i+1)*part)
+}
+
+// steps runs the steps from first to before end. Cached steps are only looked up, and the rest run in one sandbox.
+func (r *run) steps(ctx context.Context, first, end int) error {
+	keys, err := r.stepKeys(r.spec.steps[first:end])
+	if err != nil {
+		return failedAt(stepBase, err)
+	}
+	r.keys = slices.Concat(make([]string, first), keys)
 	n := len(r.spec.steps)
 	cached := !r.spec.force
-	for i, s := range r.spec.steps {
-		name := strconv.Itoa(i + 1)
-		part := (composeFrom - stepsFrom) / float64(n)
-		r.bd.stage(name, stepsFrom+float64(i)*part, stepsFrom+float64(i+1)*part)
+	for i := first; i < end; i++ {
+		s, name := r.spec.steps[i], strconv.Itoa(i+1)
+		r.enterStep(i)
 		after, err := recipe.After(r.guest, s)
 		if err != nil {
 			return failedAt(name, err)
@@ -185,7 +195,7 @@ func changesFiles(s recipe.Step) bool { return s.Type != recipe.Env }
 // stepText formats a step for the log.
 func stepText(s recipe.Step) string {
 	args := s.Args
-	if s.Type == recipe.Copy {
+	if s.HasUpload() || s.Type == recipe.CopyFrom || s.Type == recipe.RunMount {
 		args = args[:2]
 	}
 	return wire.Clip(s.Type+" "+strings.Join(args, " "), 500)

@@ -34,6 +34,7 @@ type buildSpec struct {
 	// settings after the last step.
 	startGuest *types.GuestSettings
 	runEnv     map[string]string // for RUN steps only
+	secrets    map[string]string // for secret mounts
 	cache      string            // the namespace of the step cache
 	size       types.Resources
 	unsized    bool // the request did not specify a size
@@ -44,7 +45,9 @@ type buildSpec struct {
 }
 
 // plain reports whether the build consists only of its base image and runs nothing.
-func (o *buildSpec) plain() bool { return len(o.steps) == 0 && o.start == "" && o.ready == "" }
+func (o *buildSpec) plain() bool { return len(o.steps) == 0 && !o.hasCommands() }
+
+func (o *buildSpec) hasCommands() bool { return o.start != "" || o.ready != "" }
 
 // askerOf returns the restrictions for a caller's role.
 func askerOf(role string) image.Restrictions {
@@ -67,7 +70,7 @@ func fromWireBuild(req *agentv1.BuildRequest) (*buildSpec, error) {
 		image:    image.Request{Sources: req.GetSources(), Username: req.GetRegistryUsername(), Password: req.GetRegistryPassword(), Restrictions: askerOf(req.GetAskedBy())},
 		base:     req.GetBaseImageDigest(), config: req.GetBaseConfig(), guest: wire.GuestFromWire(req.GetBaseGuest()), start: req.GetStartCommand(), ready: req.GetReadyCommand(),
 		size: wire.ResourcesFromWire(req.GetResources()), unsized: req.GetDefaultResources(), force: req.GetForce(), runEnv: req.GetRunEnv(), cache: req.GetCache(), tools: req.GetInstallTools(),
-		engine: types.Engine(req.GetEngine()), egress: wire.EgressFromWire(req.GetEgress()),
+		engine: types.Engine(req.GetEngine()), egress: wire.EgressFromWire(req.GetEgress()), secrets: req.GetSecrets(),
 	}
 	if req.GetStartGuest() != nil {
 		g := wire.GuestFromWire(req.GetStartGuest())
@@ -96,6 +99,9 @@ func (o *buildSpec) check(id string) error {
 		if err := recipe.Check(s); err != nil {
 			return fmt.Errorf("step %d: %w", i+1, err)
 		}
+	}
+	if _, err := recipe.CheckStages(o.steps); err != nil {
+		return err
 	}
 	if n := max(len(o.start), len(o.ready)); n > maxCommandBytes {
 		return errdefs.Invalidf("start or ready command of %d bytes: expected at most %d", n, maxCommandBytes)

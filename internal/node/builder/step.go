@@ -2,6 +2,7 @@ package builder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -16,8 +17,10 @@ import (
 func (r *run) perform(ctx context.Context, s recipe.Step, after types.GuestSettings, name string) (changed bool, err error) {
 	switch s.Type {
 	case recipe.Run:
-		return true, r.performRun(ctx, s, name)
-	case recipe.Copy:
+		return true, r.performRun(ctx, s, name, nil)
+	case recipe.RunMount:
+		return true, r.performMounted(ctx, s, name)
+	case recipe.Copy, recipe.CopyFrom, recipe.Unpack:
 		return true, r.performCopy(ctx, s)
 	case recipe.User:
 		return r.agent.ensureUser(ctx, after.User)
@@ -27,11 +30,21 @@ func (r *run) perform(ctx context.Context, s recipe.Step, after types.GuestSetti
 	return false, errdefs.Invalidf("step type %.40q", s.Type)
 }
 
-func (r *run) performRun(ctx context.Context, s recipe.Step, name string) error {
+// asRoot runs a command of the builder's own, and logs its output for a step.
+func (r *run) asRoot(ctx context.Context, text string, g types.GuestSettings, name string) error {
+	status, err := r.agent.run(ctx, command{text: text, guest: g, user: "root"}, func(_, line string) { r.bd.output("info", name, line) })
+	if err == nil && status != statusOK {
+		return errdefs.Invalidf("%s", status)
+	}
+	return err
+}
+
+func (r *run) performRun(ctx context.Context, s recipe.Step, name string, secrets map[string]string) error {
 	c := command{text: s.Args[0], guest: r.guest}
 	c.guest.Env = make(map[string]string, len(r.guest.Env)+len(r.spec.runEnv))
 	maps.Copy(c.guest.Env, r.guest.Env)
 	maps.Copy(c.guest.Env, r.spec.runEnv)
+	maps.Copy(c.guest.Env, secrets)
 	if len(s.Args) > 1 {
 		c.user = s.Args[1]
 	}
@@ -59,12 +72,9 @@ func (r *run) performCopy(ctx context.Context, s recipe.Step) error {
 		}
 		q.Set(name, text)
 	}
-	archive, err := r.files.open(s.FilesHash)
-	if err != nil {
+	if err := r.copyFiles(ctx, s, q); errors.Is(err, errdefs.ErrNotFound) { // a missing upload
 		return err
-	}
-	defer func() { _ = archive.Close() }() // it was only read
-	if err := r.agent.copyIn(ctx, q, archive); err != nil {
+	} else if err != nil {
 		return fmt.Errorf("copy '%s' to '%s': %w", wire.Clip(s.Args[0], 200), wire.Clip(s.Args[1], 200), err)
 	}
 	return nil

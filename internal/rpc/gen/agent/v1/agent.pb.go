@@ -6562,7 +6562,9 @@ type BuildRequest struct {
 	// The engine for the start and ready commands; empty for gVisor, which nodes of earlier versions always use.
 	Engine string `protobuf:"bytes,20,opt,name=engine,proto3" json:"engine,omitempty"`
 	// The outbound rules of the steps and commands. Only for nodes that announce outbound rules.
-	Egress        *EgressRules `protobuf:"bytes,21,opt,name=egress,proto3" json:"egress,omitempty"`
+	Egress *EgressRules `protobuf:"bytes,21,opt,name=egress,proto3" json:"egress,omitempty"`
+	// The values of secret mounts, by ID. They are part of neither the cache key nor the template.
+	Secrets       map[string]string `protobuf:"bytes,22,rep,name=secrets,proto3" json:"secrets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6744,9 +6746,16 @@ func (x *BuildRequest) GetEgress() *EgressRules {
 	return nil
 }
 
+func (x *BuildRequest) GetSecrets() map[string]string {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
 type BuildStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// COPY, ENV, RUN, WORKDIR or USER.
+	// COPY, ENV, RUN, WORKDIR or USER. For nodes that announce build stages, also STAGE, COPY_FROM, UNPACK or RUN_MOUNT.
 	Type string   `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	Args []string `protobuf:"bytes,2,rep,name=args,proto3" json:"args,omitempty"`
 	// For COPY: identifies the uploaded archive.
@@ -7857,7 +7866,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\fLogsResponse\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\x94\a\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\x8f\b\n" +
 	"\fBuildRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12\x18\n" +
@@ -7884,8 +7893,12 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\basked_by\x18\x12 \x01(\tR\aaskedBy\x12\x14\n" +
 	"\x05cache\x18\x13 \x01(\tR\x05cache\x12\x16\n" +
 	"\x06engine\x18\x14 \x01(\tR\x06engine\x12-\n" +
-	"\x06egress\x18\x15 \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x1a9\n" +
+	"\x06egress\x18\x15 \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12=\n" +
+	"\asecrets\x18\x16 \x03(\v2#.agent.v1.BuildRequest.SecretsEntryR\asecrets\x1a9\n" +
 	"\vRunEnvEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
+	"\fSecretsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"h\n" +
 	"\tBuildStep\x12\x12\n" +
@@ -8020,7 +8033,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -8141,13 +8154,14 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	nil,                                  // 116: agent.v1.SetMetadataRequest.MetadataEntry
 	nil,                                  // 117: agent.v1.LogEntry.FieldsEntry
 	nil,                                  // 118: agent.v1.BuildRequest.RunEnvEntry
-	(*timestamppb.Timestamp)(nil),        // 119: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 120: google.protobuf.Duration
+	nil,                                  // 119: agent.v1.BuildRequest.SecretsEntry
+	(*timestamppb.Timestamp)(nil),        // 120: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 121: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	119, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	120, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	120, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	121, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8158,11 +8172,11 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
 	105, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	119, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	120, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	120, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	121, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
 	106, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
@@ -8172,9 +8186,9 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	120, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	120, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	120, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	121, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	121, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	121, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
 	104, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
@@ -8189,13 +8203,13 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	104, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	119, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	120, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
 	109, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
 	104, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	120, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	121, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
 	104, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
@@ -8212,21 +8226,21 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
 	112, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	119, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	119, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	119, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	120, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	120, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	120, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	119, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	120, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	120, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	120, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	121, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	121, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
 	113, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
 	114, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	120, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	121, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
@@ -8237,21 +8251,21 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
 	104, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	120, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	121, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
 	116, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
 	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	119, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	119, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	120, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	120, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
 	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	119, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	119, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	119, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	120, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	120, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	120, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
 	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	119, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	119, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	120, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	120, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
 	117, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
 	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
@@ -8261,98 +8275,99 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	118, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
 	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	120, // 116: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 117: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	95,  // 118: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 119: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	49,  // 120: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	70,  // 121: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	67,  // 122: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	70,  // 123: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 124: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 125: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 126: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 127: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 128: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 129: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 130: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 131: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 132: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 133: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 134: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 135: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 136: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 137: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 138: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 139: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 140: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 141: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 142: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 143: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 144: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 145: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 146: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 147: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 148: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 149: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 150: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 151: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 152: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 153: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 154: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 155: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 156: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 157: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 158: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 159: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 160: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 161: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 162: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 163: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 164: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 165: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 166: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 167: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 168: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 169: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 170: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 171: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 172: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 173: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 174: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 175: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 176: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 177: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 178: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 179: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 180: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 181: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 182: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 183: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 184: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 185: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 186: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 187: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 188: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 189: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 190: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 191: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 192: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 193: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 194: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 195: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 196: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 197: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 198: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 199: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 200: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 201: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 202: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	164, // [164:203] is the sub-list for method output_type
-	125, // [125:164] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	119, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	121, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	49,  // 121: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	70,  // 122: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	70,  // 124: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 125: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 126: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 127: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 128: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 129: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 130: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 131: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 132: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 133: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 134: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 135: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 136: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 137: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 138: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 139: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 140: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 141: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	68,  // 142: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 143: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 144: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 145: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 146: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 147: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 148: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 149: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 150: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 151: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 152: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 153: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 154: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 155: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 156: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 157: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 158: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 159: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 160: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 161: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 162: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 163: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 164: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 165: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 166: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 167: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 168: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 169: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 170: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 171: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 172: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 173: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 174: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 175: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 176: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 177: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 178: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 179: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 180: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	69,  // 181: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 182: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 183: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 184: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 185: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 186: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 187: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 188: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 189: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 190: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 191: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 192: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 193: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 194: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 195: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 196: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 197: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 198: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 199: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 200: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 201: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 202: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 203: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	165, // [165:204] is the sub-list for method output_type
+	126, // [126:165] is the sub-list for method input_type
+	126, // [126:126] is the sub-list for extension type_name
+	126, // [126:126] is the sub-list for extension extendee
+	0,   // [0:126] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -8367,7 +8382,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   116,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

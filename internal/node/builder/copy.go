@@ -1,0 +1,145 @@
+package builder
+
+import (
+	"archive/tar"
+	"bufio"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/mikelolasagasti/xz"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/tree"
+)
+
+const (
+	// copyRoot is the top directory of the archives that the node generates.
+	copyRoot = "files"
+	// maxWindow limits the memory of a decompressor.
+	maxWindow = 128 << 20
+)
+
+// copyFiles sends the files of a step to the guest agent. q describes their destination.
+func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error {
+	if s.Type == recipe.CopyFrom {
+		return r.images.Inspect(ctx, r.stages[s.Origin()], func(t *tree.Tree) error {
+			paths := t.Glob(s.Args[0])
+			if len(paths) == 0 {
+				return errdefs.Invalidf("stage %.200s has no such file", s.Origin())
+			}
+			q.Set("src", copyRoot)
+			if n := t.Lookup(paths[0]); len(paths) == 1 && (n == nil || !n.IsDir()) { // the destination may be its new name
+				q.Set("src", path.Join(copyRoot, path.Base(paths[0])))
+			}
+			return r.agent.copyStream(ctx, q, func(w io.Writer) error { return t.WriteSelection(ctx, w, copyRoot, paths) })
+		})
+	}
+	upload, err := r.files.open(s.FilesHash)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = upload.Close() }() // it was only read
+	if s.Type == recipe.Copy {
+		return r.agent.copyIn(ctx, q, upload)
+	}
+	q.Set("src", copyRoot)
+	return r.agent.copyStream(ctx, q, func(w io.Writer) error {
+		out := tar.NewWriter(w)
+		if err := flatten(out, upload, s.Archives()); err != nil {
+			return err
+		}
+		return out.Close()
+	})
+}
+
+// copyStream unpacks the archive that write generates. Its files retain their owners, unless q names one.
+func (g *guestAgent) copyStream(ctx context.Context, q url.Values, write func(io.Writer) error) error {
+	q.Set("keep_owners", "true")
+	body, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		buffered := bufio.NewWriterSize(w, 256<<10)
+		err := errors.Join(write(buffered), buffered.Flush())
+		w.CloseWithError(err)
+		written <- err
+	}()
+	_, err := g.post(ctx, "/copy?"+q.Encode(), body, -1)
+	_ = body.Close() // stops the writer
+	if failed := <-written; failed != nil && !errors.Is(failed, io.ErrClosedPipe) {
+		return errdefs.Invalidf("%v", failed)
+	}
+	return err
+}
+
+// flatten copies the entries of an archive to below copyRoot, and replaces those named in nested with their own entries.
+func flatten(out *tar.Writer, archive io.Reader, nested []string) error {
+	plain, err := decompress(bufio.NewReader(archive))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = plain.Close() }() // it was only read
+	for in := tar.NewReader(io.LimitReader(plain, maxUnpacked)); ; {
+		h, err := in.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case slices.Contains(nested, h.Name):
+			err = flatten(out, in, nil)
+		case slices.Contains([]byte{tar.TypeReg, tar.TypeGNUSparse, tar.TypeDir, tar.TypeSymlink, tar.TypeLink}, h.Typeflag):
+			err = copyEntry(out, h, in)
+		}
+		if err != nil {
+			return fmt.Errorf("%.200q: %w", h.Name, err)
+		}
+	}
+}
+
+func copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+	entry := tar.Header{
+		Typeflag: h.Typeflag, Name: path.Join(copyRoot, path.Clean("/"+h.Name)), Linkname: h.Linkname, Size: h.Size, Mode: h.Mode,
+		Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime,
+	}
+	switch h.Typeflag {
+	case tar.TypeLink:
+		entry.Linkname = path.Join(copyRoot, path.Clean("/"+h.Linkname))
+	case tar.TypeGNUSparse:
+		entry.Typeflag = tar.TypeReg
+	}
+	if err := out.WriteHeader(&entry); err != nil {
+		return err
+	}
+	_, err := io.Copy(out, content)
+	return err
+}
+
+func decompress(r *bufio.Reader) (io.ReadCloser, error) {
+	head, _ := r.Peek(6) // a shorter file is not compressed
+	switch magic := string(head); {
+	case strings.HasPrefix(magic, "\x1f\x8b"):
+		return gzip.NewReader(r)
+	case strings.HasPrefix(magic, "BZh"):
+		return io.NopCloser(bzip2.NewReader(r)), nil
+	case magic == "\xfd7zXZ\x00":
+		z, err := xz.NewReader(r, maxWindow)
+		return io.NopCloser(z), err
+	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"):
+		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
+		if err != nil {
+			return nil, err
+		}
+		return z.IOReadCloser(), nil
+	}
+	return io.NopCloser(r), nil
+}

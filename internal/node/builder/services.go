@@ -1,0 +1,70 @@
+package builder
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/services"
+	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
+
+// serviceTimeout limits the start of one service.
+const serviceTimeout = 2 * time.Minute
+
+// findServices selects the services of the final image to start, and logs the others.
+func (r *run) findServices(ctx context.Context, digest string) error {
+	mode, disabled := r.guest.Env[services.Variable], ""
+	switch {
+	case mode == "" && !r.spec.tools: // a bare build uses the image as it is
+		return nil
+	case mode == services.On:
+	case mode == services.Off:
+		disabled = services.Variable + " is off"
+	case mode != "" && mode != services.Auto:
+		return errdefs.Invalidf("%s=%.40q: expected auto, on or off", services.Variable, mode)
+	case r.spec.start != "":
+		disabled = "the template has a start command; set " + services.Variable + "=on to start services before it"
+	}
+	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
+		for _, s := range services.Find(t) {
+			if why := cmp.Or(s.Skipped, disabled); why != "" {
+				r.bd.info(stepFinalize, wire.Clip(strings.ToValidUTF8(fmt.Sprintf("service %s was not started: %s", s.Name, why), "?"), 500))
+			} else {
+				r.services = append(r.services, s)
+			}
+		}
+		if mode == "" && len(r.services) > 0 { // so that the bare build of a bundle import starts them too
+			env := map[string]string{}
+			maps.Copy(env, r.guest.Env)
+			env[services.Variable], r.guest.Env = services.Auto, env
+		}
+		return nil
+	})
+}
+
+// startServices starts the selected services and returns how many are running. A failure is only logged, as it would be at a boot.
+func (r *run) startServices(ctx context.Context) (started int) {
+	for _, s := range r.services {
+		name := strings.ToValidUTF8(s.Name, "?")
+		log := recipe.Quote("/var/log/services/" + name + ".log")
+		text := fmt.Sprintf("mkdir -p /var/log/services /run/lock; sh -c %s >%s 2>&1 || { status=$?; tail -n 10 %[2]s; exit $status; }", recipe.Quote(s.Command), log)
+		limited, cancel := context.WithTimeoutCause(ctx, serviceTimeout, errdefs.Unavailablef("it took longer than %v", serviceTimeout))
+		err := r.asRoot(limited, text, types.GuestSettings{WorkDir: "/"}, stepFinalize)
+		cancel()
+		if err != nil {
+			r.bd.output("warn", stepFinalize, fmt.Sprintf("service %s was not started: %v", name, err))
+			continue
+		}
+		started++
+		r.bd.info(stepFinalize, fmt.Sprintf("service %s was started", name))
+	}
+	return started
+}
