@@ -84,10 +84,12 @@ type CreateTemplateRequest struct {
 	Bare bool `json:"bare,omitempty"`
 	// RunEnv sets variables for RUN steps, such as proxy settings. They are not part of the template or of the cache key.
 	RunEnv map[string]string `json:"run_env,omitempty"`
+	// Secrets are the values for RUN --mount=type=secret, by ID. They are not part of the template or of the cache key.
+	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
 // BuildStep is one step of a recipe: COPY [src, dest, owner, mode], ENV [name, value, ...], RUN [command, user],
-// WORKDIR [directory] or USER [user].
+// WORKDIR [directory] or USER [user]. The plan of a Dockerfile can also have the types STAGE, COPY_FROM, UNPACK and RUN_MOUNT.
 type BuildStep struct {
 	Type string   `json:"type"`
 	Args []string `json:"args"`

@@ -265,10 +265,20 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 		offset += int32(len(b.Entries)) //nolint:gosec // a bounded page
 		switch b.State {
 		case types.BuildReady:
+			if d.cfg.BaseTools && strings.HasPrefix(b.Result.Source, "debian:") {
+				d.addBaseTools(ctx, manager)
+			}
 			return nil
 		case types.BuildFailed:
 			return fmt.Errorf("build template %s: %s", spec.Name, b.Error)
 		}
+	}
+}
+
+// addBaseTools starts a second build of the default template. Sandboxes use the first until it is ready.
+func (d *daemon) addBaseTools(ctx context.Context, manager *templates.Manager) {
+	if _, _, err := manager.AddTools(ctx, d.cfg.DefaultTemplate, templates.InstallSpec{}); err != nil {
+		d.log.WarnContext(ctx, "cannot add Node.js and compilers to the default template; run `cloister template install base`", slog.Any("err", err))
 	}
 }
 

@@ -112,8 +112,11 @@ func smallPool(tb testing.TB) []string {
 	return []string{"--pool-min", "1", "--pool-max", "2"}
 }
 
-// daemonEnviron disables resident guests, so that every resume tests a checkpoint. A flag would stop version 0.1.
-func daemonEnviron() []string { return append([]string{"CLOISTER_STANDING_GUESTS=0"}, os.Environ()...) }
+// daemonEnviron disables resident guests, so that every resume tests a checkpoint, and the slow second build of base.
+// A flag would stop version 0.1.
+func daemonEnviron() []string {
+	return append([]string{"CLOISTER_STANDING_GUESTS=0", "CLOISTER_BASE_TOOLS=false"}, os.Environ()...)
+}
 
 // cacheDir returns a directory that outlives the tests, so that distribution packages are downloaded only once.
 func cacheDir(tb testing.TB) string {

@@ -79,6 +79,7 @@ type Config struct {
 
 	DefaultTemplate  string        `name:"default-template" group:"Templates" help:"template for sandboxes that specify none; the first start builds it"`
 	BaseSources      []string      `name:"base-sources" help:"sources of the default template, tried in order: registry reference, oci:PATH, docker-archive:PATH, dir:PATH, debian:SUITE"`
+	BaseTools        bool          `name:"base-tools" help:"after building the default template from debian:SUITE, add Node.js, npm, gcc and make to it in the background"`
 	ImageDirs        []string      `name:"image-dirs" help:"host directories that API callers may build templates from and push them to, with dir:PATH, oci:PATH and docker-archive:PATH; root on the server may use any directory; only the server's value applies"`
 	RegistryTimeout  time.Duration `name:"registry-timeout" help:"how long to wait for a registry's response before trying the next source"`
 	RegistryUsername string        `name:"registry-username" help:"user name for the registry of base-sources"`
@@ -193,7 +194,7 @@ func Default() *Config {
 		StorageSecrets: "/etc/cloister/storage",
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
-		DefaultTemplate: "base", BaseSources: []string{"e2bdev/base:latest", "debian:bookworm"}, RegistryTimeout: 5 * time.Second,
+		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:bookworm"}, RegistryTimeout: 5 * time.Second,
 		SandboxCPU: 2, SandboxMemory: 512 << 20, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
 		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, ResidentGuests: 8, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
 		OvercommitCPU: 200, OvercommitMemory: 4, OvercommitDisk: 40,

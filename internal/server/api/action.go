@@ -19,7 +19,7 @@ import (
 var resources = map[string]string{
 	"builds": "templates", "files": "templates", "uploads": "templates", "own": "keys", "orphans": "vms", "api-keys": "keys", "access-tokens": "keys",
 	"schedule": "scheduler", "members": "nodes", "servers": "nodes", "slaves": "nodes", "host": "nodes", "certificates": "nodes", "status": "", "teams": "", "openapi.json": "", "whoami": "",
-	"utilization": "nodes", "image-catalog": "images", "default-templates": "templates", "unstable": "usage", "watch": "", "backups": "", "restore": "",
+	"utilization": "nodes", "image-catalog": "images", "default-templates": "templates", "builtin-templates": "templates", "unstable": "usage", "watch": "", "backups": "", "restore": "",
 }
 
 // actionOf derives a route's action for grants. The resource comes from the start of the path, and the verb from the method and the end of

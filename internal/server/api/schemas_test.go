@@ -54,6 +54,8 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.CreateProjectRequest]():      "CreateProject",
 	reflect.TypeFor[client.CreateSandboxRequest]():      "CreateSandbox",
 	reflect.TypeFor[client.CreateSnapshotRequest]():     "CreateSnapshot",
+	reflect.TypeFor[client.BuiltinTemplate]():           "BuiltinTemplate",
+	reflect.TypeFor[client.InstallTemplateRequest]():    "InstallTemplate",
 	reflect.TypeFor[client.CreateTemplateRequest]():     "CreateTemplate",
 	reflect.TypeFor[client.CreateJoinTokenRequest]():    "CreateToken",
 	reflect.TypeFor[client.CreateUserRequest]():         "CreateUser",

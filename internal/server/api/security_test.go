@@ -56,7 +56,7 @@ var effects = map[effect][]string{
 		"GET /v1/images/{id}/export", "GET /v1/workshops/{id}/place/work", // downloads that the tenant of these tests cannot keep open
 		"GET /v1/volumes", "GET /v1/volumes/{id}", "GET /volumes", "GET /volumes/{id}", "GET /volumecontent/{id}/dir", "GET /volumecontent/{id}/path", "GET /v1/storage-classes",
 		"GET /v1/networks", "GET /v1/networks/{name}", "GET /v1/snapshots", "GET /snapshots",
-		"GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
+		"GET /v1/builtin-templates", "GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
 		"GET /templates", "GET /v2/templates", "GET /templates/{id}", "GET /templates/{id}/{part}", "GET /templates/{id}/files/{hash}",
 		"GET /templates/{id}/builds/{build}/status", "GET /templates/{id}/builds/{build}/logs", "GET /teams", "GET /teams/{id}/metrics", "GET /teams/{id}/metrics/max",
 		"GET /v1/keys", "GET /v1/keys/{id}", "GET /api-keys", "GET /v1/own/keys", "GET /v1/sessions", "GET /v1/users", "GET /v1/users/{name}", "GET /v1/users/{name}/access",
@@ -68,7 +68,7 @@ var effects = map[effect][]string{
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",
 	},
 	streams: {
-		"GET /v1/watch", "GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/files", "GET /v1/workshops/{id}/participants/{participant}/terminal",
+		"GET /v1/watch", "GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/screen", "GET /v1/sandboxes/{id}/files", "GET /v1/workshops/{id}/participants/{participant}/terminal",
 		"GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "GET /v1/vms/{id}/ports/{port}", "GET /volumecontent/{id}/file", "GET /volumecontent/{id}/tree",
 		"GET /v1/vms/{id}/export", "GET /v1/workshops/{id}/work", "PUT /v1/workshops/{id}/work",
 	},

@@ -131,7 +131,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err := errors.Join(c.validate(req), c.networks.Check(ctx, req.Metadata)); err != nil {
 		return createSpec{}, err
 	}
-	template, build, err := c.templates.ResolveBuild(ctx, req.Template)
+	template, build, err := c.templates.ResolveOrInstall(ctx, req.Template)
 	if err != nil {
 		return createSpec{}, err
 	}

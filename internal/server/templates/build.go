@@ -51,6 +51,8 @@ type Recipe struct {
 	Bare bool
 	// RunEnv holds variables that only RUN steps see, such as proxy settings.
 	RunEnv map[string]string
+	// Secrets are the values of secret mounts. They are never stored.
+	Secrets map[string]string
 }
 
 // imagePollInterval is how often EnsureTemplate checks for a node that has the image.
@@ -245,7 +247,7 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err error) {
 	b, _ := t.Build(next.build)
 	queued, err = c.Builds.begin(next.build, t.Project, next.weight())
-	if err != nil || isDefault(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
+	if err != nil || belongsToCluster(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
 		return queued, err
 	}
 	project, bytes := t.Project, b.Resources.DiskBytes
@@ -291,7 +293,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 
 // baseOf returns the base build for build id of t. If the error is permanent, it also fails the waiting build.
 func (c *Manager) baseOf(ctx context.Context, t types.Template, id, ref string) (types.Build, error) {
-	from, base, err := c.ResolveBuild(ctx, ref)
+	from, base, err := c.ResolveOrInstall(ctx, ref)
 	if err == nil && from.Kind == types.TemplateSnapshot {
 		err = errdefs.Unsupportedf("template %q is a snapshot; only a built template can be the base of a build", ref)
 	}
@@ -331,7 +333,7 @@ func (r Recipe) fromDefaultBase() bool {
 func (r Recipe) message(t types.TemplateID, id string) *agentv1.BuildRequest {
 	msg := &agentv1.BuildRequest{
 		TemplateId: string(t), BuildId: id, Sources: r.Sources,
-		RegistryUsername: r.RegistryUsername, RegistryPassword: r.RegistryPassword,
+		RegistryUsername: r.RegistryUsername, RegistryPassword: r.RegistryPassword, Secrets: r.Secrets,
 		StartCommand: r.StartCommand, ReadyCommand: r.ReadyCommand, Force: r.Force, RunEnv: r.RunEnv, InstallTools: !r.Bare, AskedBy: wireRole(r.By),
 	}
 	for _, s := range r.Steps {

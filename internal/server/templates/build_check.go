@@ -1,6 +1,7 @@
 package templates
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -88,7 +89,16 @@ func (c *Manager) checkRecipe(r Recipe) error {
 	if total > maxRecipeBytes {
 		return errdefs.Invalidf("the steps and commands total %d bytes: the limit is %s", total, types.FormatBytes(maxRecipeBytes))
 	}
-	return nil
+	return errors.Join(c.checkStages(r), recipe.CheckSecrets(r.Secrets))
+}
+
+// checkStages applies the rules for the base image to the images of all stages.
+func (c *Manager) checkStages(r Recipe) error {
+	sources, err := recipe.CheckStages(r.Steps)
+	if err != nil || r.By == types.KeyRoot {
+		return err
+	}
+	return c.checkPaths(sources...)
 }
 
 // checkRunEnv validates the variables and returns their total size.

@@ -57,8 +57,9 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 // nodeFor chooses the node for a build.
 func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (types.NodeID, error) {
 	ask := scheduler.Request{Image: msg.GetBaseImageDigest(), Engine: types.Engine(msg.GetEngine()).NodeCapability()}
-	if msg.GetEgress() != nil { // an older node would ignore them
-		ask.MadeOn = &types.Compatibility{NeedsFilter: true}
+	extended := slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool { return recipe.IsExtended(s.GetType()) })
+	if rules := msg.GetEgress() != nil; rules || extended { // an older node would ignore the rules, and reject the steps
+		ask.MadeOn = &types.Compatibility{NeedsFilter: rules, NeedsStages: extended}
 	}
 	decision := bd.cluster.Nodes.Place(ask, time.Now())
 	if len(decision.Candidates) == 0 && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
@@ -162,7 +163,7 @@ func (bd *builder) cancelTry(ctx context.Context, node types.NodeID, id string) 
 func filesOf(steps []recipe.Step) []string {
 	var out []string
 	for _, s := range steps {
-		if s.Type == recipe.Copy && !slices.Contains(out, s.FilesHash) {
+		if s.HasUpload() && !slices.Contains(out, s.FilesHash) {
 			out = append(out, s.FilesHash)
 		}
 	}

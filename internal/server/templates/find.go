@@ -17,7 +17,12 @@ func isDefault(t *types.Template) bool {
 }
 
 // isShared reports whether a template can be used in every project.
-func isShared(t *types.Template) bool { return t.Public || isDefault(t) }
+func isShared(t *types.Template) bool { return t.Public || belongsToCluster(t) }
+
+// belongsToCluster reports whether t is the default template or a built-in one. Only administrators change those, and no quota counts them.
+func belongsToCluster(t *types.Template) bool {
+	return isDefault(t) || t.Project == "" && slices.ContainsFunc(t.Names, isBuiltinName)
+}
 
 // find resolves a name or ID for a request. It prefers the request's project, and falls back to a template that another project shares,
 // redacted by asShared. Errors: ErrNotFound.

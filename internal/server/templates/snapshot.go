@@ -49,7 +49,7 @@ func SnapshotBuild(box types.Sandbox, tag string, p *agentv1.Checkpoint) types.B
 
 // CheckSnapshotName rejects a name that a snapshot cannot have. Call it before the checkpoint is taken.
 func (c *Manager) CheckSnapshotName(ctx context.Context, name Name) error {
-	if name.Key() == DefaultTemplate {
+	if name.Key() == DefaultTemplate || isBuiltinName(name.Key()) {
 		return notSnapshotName(name)
 	}
 	t, err := c.findOwn(ctx, name.Key())

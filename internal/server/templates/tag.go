@@ -27,7 +27,7 @@ func (c *Manager) AssignTags(ctx context.Context, ref string, tags []string) (ty
 		}
 	}
 	c.cache.invalidate() // read the current record, not a cached one
-	t, b, err := c.ResolveBuild(ctx, ref)
+	t, b, err := c.resolveNamed(ctx, ref)
 	if err != nil {
 		return none(err)
 	}

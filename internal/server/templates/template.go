@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/templates/builtin"
 )
 
 // TemplateRecords stores template records. Template looks one up by the keys of types.Template.FoundBy. UpdateTemplate calls change with
@@ -93,11 +94,16 @@ func (c *Manager) Resolve(ctx context.Context, ref string) (types.Template, Name
 	}
 	now, look := time.Now(), cacheKey{scope: types.ScopeOf(ctx), key: name.Key()}
 	t, changes, ok := c.cache.get(look, now)
-	if ok {
+	if ok && t.ID != "" {
 		return t, name, nil
 	}
-	t, err = c.find(ctx, name.Key())
-	if errors.Is(err, errdefs.ErrNotFound) {
+	if !ok {
+		t, err = c.find(ctx, name.Key())
+	}
+	if ok || errors.Is(err, errdefs.ErrNotFound) {
+		if !ok && isBuiltinName(builtin.Prefix+name.Key()) { // every create of a built-in template has this miss
+			c.cache.put(look, types.Template{}, changes, now)
+		}
 		return types.Template{}, Name{}, errdefs.NotFoundf("template %q does not exist", name)
 	}
 	if err != nil {
@@ -107,10 +113,8 @@ func (c *Manager) Resolve(ctx context.Context, ref string) (types.Template, Name
 	return t, name, nil
 }
 
-// ResolveBuild returns the ready build for [namespace/]alias[:tag] or id[:tag]. A build ID can be used as the tag.
-// Errors: ErrInvalid, ErrNotFound for the template or the tag, ErrUnavailable if its first build is running, ErrConflict if it was never
-// built.
-func (c *Manager) ResolveBuild(ctx context.Context, ref string) (types.Template, types.Build, error) {
+// resolveNamed is ResolveBuild without the short names of built-in templates.
+func (c *Manager) resolveNamed(ctx context.Context, ref string) (types.Template, types.Build, error) {
 	t, name, err := c.Resolve(ctx, ref)
 	if n, _ := ParseName(ref); errors.Is(err, errdefs.ErrNotFound) && n.Key() == DefaultTemplate { // a new server builds it at startup
 		err = errdefs.Unavailablef("template %q is not ready yet: a new cluster builds it when the first node joins; retry in a minute", n)

@@ -17,7 +17,7 @@ import (
 // failed.
 const keptBuilds = 3
 
-// MayChange checks that only administrators change the default template. ref may name a template that does not exist yet. Errors:
+// MayChange checks that only administrators change the default and built-in templates. ref may name a template that does not exist yet. Errors:
 // ErrDenied.
 func (c *Manager) MayChange(ctx context.Context, ref string, by types.KeyRole) error {
 	if by.Covers(types.KeyAdmin) || types.ScopeOf(ctx).Project() != "" { // other projects have their own namespace
@@ -26,6 +26,9 @@ func (c *Manager) MayChange(ctx context.Context, ref string, by types.KeyRole) e
 	t, name, err := c.Resolve(ctx, ref)
 	if err != nil { // the change itself reports the error
 		name, _ = ParseName(ref)
+	}
+	if isBuiltinName(name.Key()) || slices.ContainsFunc(t.Names, isBuiltinName) {
+		return errdefs.Deniedf("template %q is built in, and changing it requires a key with the role %s; choose another name", name, types.KeyAdmin)
 	}
 	if name.Key() == DefaultTemplate || slices.Contains(t.Names, DefaultTemplate) {
 		return errdefs.Deniedf("template %q is the default template of all projects, and changing it requires a key with the role %s; choose another name",

@@ -6,6 +6,7 @@ package templates
 
 import (
 	"context"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -22,6 +23,8 @@ type Manager struct {
 	Popular *Popular
 
 	configs *configRepair
+	// installing serializes the starts of built-in templates' builds, so that concurrent creates start only one.
+	installing sync.Mutex
 }
 
 // templates reads and writes template records, and frees the data that nodes store for them.

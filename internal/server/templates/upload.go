@@ -97,7 +97,7 @@ func (up *Uploads) ownFiles(ctx context.Context, steps []recipe.Step) ([]recipe.
 	}
 	steps = slices.Clone(steps)
 	for i := range steps {
-		if steps[i].Type != recipe.Copy {
+		if !steps[i].HasUpload() {
 			continue
 		}
 		f, err := up.GetUpload(ctx, steps[i].FilesHash)

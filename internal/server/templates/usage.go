@@ -60,7 +60,7 @@ func footprintOf(t *types.Template) footprint {
 	if t.Kind == types.TemplateSnapshot {
 		f.kind = cluster.KindSnapshots
 	}
-	if isDefault(t) { // it belongs to the cluster
+	if belongsToCluster(t) {
 		return f
 	}
 	record, _ := json.Marshal(t) // the store rejects a template that cannot be encoded

@@ -99,6 +99,43 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/builtin-templates": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the built-in templates. */
+        get: operations["listBuiltinTemplates"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/builtin-templates/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Build or rebuild a built-in template for all projects.
+         * @description The build belongs to the project default. If one is running, a request without settings returns it.
+         */
+        post: operations["installTemplate"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/certificates": {
         parameters: {
             query?: never;
@@ -1112,6 +1149,23 @@ export interface paths {
         put?: never;
         /** Roll a sandbox back to one of its own snapshots. */
         post: operations["rollbackSandbox"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sandboxes/{id}/screen": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Connect to the sandbox's VNC server on port 5900 over a WebSocket. */
+        get: operations["openSandboxScreen"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -3004,7 +3058,17 @@ export interface components {
             files_hash?: string;
             force?: boolean;
             /** @enum {string} */
-            type: "COPY" | "ENV" | "RUN" | "WORKDIR" | "USER";
+            type: "COPY" | "ENV" | "RUN" | "WORKDIR" | "USER" | "STAGE" | "COPY_FROM" | "UNPACK" | "RUN_MOUNT";
+        };
+        /** @description A template whose recipe is part of Cloister. */
+        BuiltinTemplate: {
+            /** @description The usual duration of its build. */
+            build_minutes: number;
+            description: string;
+            name: string;
+            options: string[];
+            /** @description The state of its newest build. Absent if it is not installed. */
+            state?: string;
         };
         /** @description The caller's identity and permissions. */
         Caller: {
@@ -3295,6 +3359,10 @@ export interface components {
             resources?: components["schemas"]["Resources"];
             /** @description Environment variables for RUN steps, such as proxy settings. They are neither stored in the template nor part of the cache key. */
             run_env?: {
+                [key: string]: string;
+            };
+            /** @description Values for RUN --mount=type=secret, by ID. They are neither stored nor part of the cache key. */
+            secrets?: {
                 [key: string]: string;
             };
             /** @description Images to try in order: a registry reference, oci:PATH, docker-archive:PATH, dir:PATH or debian:SUITE. */
@@ -3812,6 +3880,18 @@ export interface components {
             error?: string;
             name?: string;
             participant: string;
+        };
+        /** @description A request to build a built-in template. */
+        InstallTemplate: {
+            /** @description Ignore the step cache. */
+            force?: boolean;
+            /** @description Optional parts to include. */
+            options?: string[];
+            resources?: components["schemas"]["Resources"];
+            /** @description Environment variables for the build, such as proxy settings. */
+            run_env?: {
+                [key: string]: string;
+            };
         };
         /** @description A link for joining a workshop. */
         Invitation: {
@@ -5609,6 +5689,64 @@ export interface operations {
                 };
                 content?: never;
             };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    listBuiltinTemplates: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BuiltinTemplate"][];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+        };
+    };
+    installTemplate: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Name of a built-in template, or base to add Node.js and compilers to it. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["InstallTemplate"];
+            };
+        };
+        responses: {
+            /** @description Accepted */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StartedBuild"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
@@ -7870,6 +8008,36 @@ export interface operations {
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
             501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    openSandboxScreen: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Switching Protocols */
+            101: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };

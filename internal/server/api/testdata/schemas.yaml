@@ -66,8 +66,13 @@ Build:
 
 BuildStep:
   _: One step of a build.
-  type: {enum: [COPY, ENV, RUN, WORKDIR, USER]}
+  type: {enum: [COPY, ENV, RUN, WORKDIR, USER, STAGE, COPY_FROM, UNPACK, RUN_MOUNT]}
   files_hash: Name of the uploaded archive that a COPY step reads.
+
+BuiltinTemplate:
+  _: A template whose recipe is part of Cloister.
+  build_minutes: The usual duration of its build.
+  state: The state of its newest build. Absent if it is not installed.
 
 Caller:
   _: The caller's identity and permissions.
@@ -220,6 +225,7 @@ CreateTemplate:
   force: Ignore the step cache.
   bare: Use the source image as it is, without installing missing sudo, CA certificates, git, curl or ss.
   run_env: Environment variables for RUN steps, such as proxy settings. They are neither stored in the template nor part of the cache key.
+  secrets: Values for RUN --mount=type=secret, by ID. They are neither stored nor part of the cache key.
 
 CreateToken:
   _: A request to create a join token.
@@ -472,6 +478,12 @@ GuestSettings:
 HandOutResult:
   _: The outcome of a hand-out for one participant.
   error: Absent if the participant received the file.
+
+InstallTemplate:
+  _: A request to build a built-in template.
+  options: Optional parts to include.
+  force: Ignore the step cache.
+  run_env: Environment variables for the build, such as proxy settings.
 
 Invitation:
   _: A link for joining a workshop.

@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"context"
 	"io"
 	"mime"
 	"net/http"
@@ -21,6 +22,7 @@ type guestHandler struct {
 	workshops *workshop.Manager
 }
 
+//nolint:funlen // a table
 func guestRoutes(s *server.Server) []httpio.Route {
 	h := &guestHandler{guests: s.GuestIO, workshops: s.Workshops}
 	sandboxParam := httpio.PathParam("id", "Sandbox ID.")
@@ -41,6 +43,11 @@ func guestRoutes(s *server.Server) []httpio.Route {
 				guestUserParam,
 			},
 			Responses: httpio.WebSocket(), Errors: []int{400, 404, 409, 503},
+		},
+		{
+			Method: "GET", Path: "/v1/sandboxes/{id}/screen", Handle: h.screen, Permission: rbac.UseProject, Flags: httpio.Interactive,
+			ID: "openSandboxScreen", Summary: "Connect to the sandbox's VNC server on port 5900 over a WebSocket.",
+			Params: []httpio.Param{sandboxParam}, Responses: httpio.WebSocket(), Errors: []int{400, 404, 409, 503},
 		},
 		{
 			Method: "GET", Path: "/v1/sandboxes/{id}/ports", Handle: h.listPorts, Permission: rbac.UseProject, Flags: httpio.ParticipantGuest,
@@ -81,6 +88,14 @@ func guestRoutes(s *server.Server) []httpio.Route {
 			Responses: httpio.NoContent(), Errors: []int{400, 404, 409, 503},
 		},
 	})
+}
+
+func (h *guestHandler) screen(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) { return h.guests.Screen(ctx, id) })
 }
 
 func (h *guestHandler) listPorts(w http.ResponseWriter, r *http.Request) error {

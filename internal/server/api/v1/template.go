@@ -109,7 +109,7 @@ func (h *templateHandler) build(w http.ResponseWriter, r *http.Request) error {
 		Recipe: templates.Recipe{
 			Sources: body.Sources, By: httpio.CallerOf(r).Role, FromTemplate: body.FromTemplate, RegistryUsername: body.Username, RegistryPassword: body.Password,
 			Steps: each(body.Steps, stepFromWire), StartCommand: body.StartCommand, ReadyCommand: body.ReadyCommand, Force: body.Force,
-			Bare: body.Bare, RunEnv: body.RunEnv,
+			Bare: body.Bare, RunEnv: body.RunEnv, Secrets: body.Secrets,
 		},
 	})
 	if err != nil {

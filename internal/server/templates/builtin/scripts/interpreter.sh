@@ -1,0 +1,13 @@
+# Install the start command, under the path that E2B's documentation gives for derived templates.
+set -e
+mkdir -p /root/.jupyter
+cat >/root/.jupyter/start-up.sh <<'END'
+#!/bin/sh
+setsid /usr/local/bin/cloister-guest interpreter >/var/log/interpreter.log 2>&1 </dev/null &
+until curl -sf -o /dev/null http://127.0.0.1:49999/health; do
+	kill -0 $! || { cat /var/log/interpreter.log >&2; exit 1; }
+	sleep 0.5
+done
+END
+chmod 755 /root/.jupyter/start-up.sh
+python3 -c 'import matplotlib.pyplot' # builds the font cache

@@ -1,0 +1,150 @@
+package templates
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/server/templates/builtin"
+)
+
+// installBackoff is how long after a failed build of a built-in template a create starts another.
+const installBackoff = 5 * time.Minute
+
+// isBuiltinName reports whether a built-in template is stored under the name.
+func isBuiltinName(name string) bool {
+	if !strings.HasPrefix(name, builtin.Prefix) {
+		return false
+	}
+	_, ok := builtin.Find(name)
+	return ok
+}
+
+// ResolveBuild returns the ready build for [namespace/]alias[:tag] or id[:tag]. A build ID can be used as the tag. A built-in template
+// applies only if no other template has its name.
+// Errors: ErrInvalid, ErrNotFound for the template or the tag, ErrUnavailable if its first build is running, ErrConflict if it was never
+// built.
+func (c *Manager) ResolveBuild(ctx context.Context, ref string) (types.Template, types.Build, error) {
+	if name, ok := c.meansBuiltin(ctx, ref); ok {
+		ref = name.String()
+	}
+	return c.resolveNamed(ctx, ref)
+}
+
+// meansBuiltin returns the stored name of the built-in template that ref refers to.
+func (c *Manager) meansBuiltin(ctx context.Context, ref string) (Name, bool) {
+	name, err := ParseName(ref)
+	if err != nil {
+		return name, false
+	}
+	if isBuiltinName(builtin.Prefix + name.Key()) {
+		if _, _, err := c.Resolve(ctx, ref); errors.Is(err, errdefs.ErrNotFound) {
+			name.Namespace = strings.TrimSuffix(builtin.Prefix, "/")
+		}
+	}
+	return name, isBuiltinName(name.Key())
+}
+
+// ResolveOrInstall is ResolveBuild for a caller that wants to use the template. It starts the build of a missing built-in template.
+func (c *Manager) ResolveOrInstall(ctx context.Context, ref string) (types.Template, types.Build, error) {
+	t, b, err := c.ResolveBuild(ctx, ref)
+	if err == nil {
+		return t, b, nil
+	}
+	name, ok := c.meansBuiltin(ctx, ref)
+	if !ok || name.Tag != types.DefaultTag {
+		return t, b, err
+	}
+	c.installing.Lock()
+	defer c.installing.Unlock()
+	from, _ := builtin.Find(name.Alias)
+	_, last, err := c.Installed(ctx, from.Name)
+	switch {
+	case err != nil:
+		return t, b, err
+	case last.State == types.BuildReady:
+		return c.ResolveBuild(ctx, ref)
+	case last.State == types.BuildFailed && time.Since(last.FinishedAt) < installBackoff:
+		return t, b, errdefs.Conflictf("the build of template %q failed: %s; an administrator can retry it with `cloister template install %[1]s`", from.Name, last.Error)
+	case last.State != types.BuildBuilding:
+		if _, last, err = c.install(ctx, &from, InstallSpec{}); err != nil {
+			return t, b, fmt.Errorf("install template %q: %w", from.Name, err)
+		}
+	}
+	return t, b, errdefs.Unavailablef("template %q is being built for its first use, which takes about %d minutes and started %v ago; "+
+		"retry then, or follow the build with `cloister template install %[1]s`", from.Name, from.Minutes, time.Since(last.CreatedAt).Round(time.Second))
+}
+
+// Installed returns the record and the newest build of a built-in template, or zero values if it was never installed.
+func (c *Manager) Installed(ctx context.Context, name string) (types.Template, types.Build, error) {
+	t, err := c.findOwn(types.InProject(ctx, ""), builtin.Prefix+name)
+	if errors.Is(err, errdefs.ErrNotFound) {
+		err = nil
+	}
+	b, _ := t.Newest()
+	return t, b, err
+}
+
+// InstallSpec configures the build of a built-in template.
+type InstallSpec struct {
+	Options   []string
+	Resources types.Resources
+	Force     bool
+	RunEnv    map[string]string
+}
+
+// Install builds or rebuilds a built-in template for all projects. If a build is running and the spec is empty, it returns that build. For
+// the default template it calls AddTools. Errors: ErrNotFound, ErrConflict if a build is running, and those of BuildTemplate.
+func (c *Manager) Install(ctx context.Context, name string, spec InstallSpec) (types.Template, types.Build, error) {
+	if name == DefaultTemplate {
+		return c.AddTools(ctx, name, spec)
+	}
+	from, ok := builtin.Find(name)
+	if !ok {
+		return types.Template{}, types.Build{}, errdefs.NotFoundf("%.80q is not a built-in template; `cloister template install` lists them", name)
+	}
+	c.installing.Lock()
+	defer c.installing.Unlock()
+	t, b, err := c.Installed(ctx, from.Name)
+	switch {
+	case err == nil && b.State != types.BuildBuilding:
+		return c.install(ctx, &from, spec)
+	case err == nil && (len(spec.Options)+len(spec.RunEnv) > 0 || spec.Force || spec.Resources != types.Resources{}):
+		err = errdefs.Conflictf("template %q is being built; wait for build %s or cancel it", from.Name, b.ID)
+	}
+	return t, b, err
+}
+
+func (c *Manager) install(ctx context.Context, from *builtin.Template, spec InstallSpec) (types.Template, types.Build, error) {
+	steps, err := from.Steps(spec.Options)
+	if err != nil {
+		return types.Template{}, types.Build{}, err
+	}
+	if spec.Resources.MemoryBytes == 0 {
+		spec.Resources.MemoryBytes = from.MemoryBytes
+	}
+	// Other projects wait for this build, so the caller's disconnect must not fail it.
+	ctx, cancel := context.WithTimeout(types.InProject(context.WithoutCancel(ctx), ""), 2*c.cluster.Limits.CallDeadline)
+	defer cancel()
+	return c.BuildTemplate(ctx, BuildSpec{Name: builtin.Prefix + from.Name, Resources: spec.Resources, Recipe: Recipe{
+		Sources: builtin.Sources(), By: types.KeyRoot, StartCommand: from.Start, ReadyCommand: from.Ready, Force: spec.Force, RunEnv: spec.RunEnv,
+		// An explicit stage excludes older nodes, whose guest agent has neither the interpreter nor the gateway.
+		Steps: slices.Insert(steps, 0, recipe.Step{Type: recipe.Stage, Args: []string{recipe.FinalStage}}),
+	}})
+}
+
+// AddTools rebuilds a Debian-based template of the cluster with Node.js, npm, gcc and make. Errors: those of BuildTemplate.
+func (c *Manager) AddTools(ctx context.Context, name string, spec InstallSpec) (types.Template, types.Build, error) {
+	if len(spec.Options) > 0 {
+		return types.Template{}, types.Build{}, errdefs.Invalidf("template %s has no options", name)
+	}
+	return c.BuildTemplate(types.InProject(ctx, ""), BuildSpec{Name: name, Resources: spec.Resources, Recipe: Recipe{
+		FromTemplate: name, By: types.KeyRoot, Bare: true, Steps: []recipe.Step{builtin.Tools()}, Force: spec.Force, RunEnv: spec.RunEnv,
+	}})
+}

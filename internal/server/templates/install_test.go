@@ -1,0 +1,100 @@
+package templates_test
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/templates"
+)
+
+func wantKind(t *testing.T, err, kind error, text string) {
+	t.Helper()
+	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want %v with %q", err, kind, text)
+	}
+}
+
+func finishInstall(t *testing.T, c *servertest.Cluster, failure string) string {
+	t.Helper()
+	id := newest(t, c, "builtin/desktop").ID
+	c.Node.FinishBuild(id, "sha256:d", failure)
+	if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil {
+		t.Fatal(err)
+	}
+	return id
+}
+
+func TestFirstUseInstalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, nil)
+		before := len(c.Node.Requests())
+		create := func() error {
+			_, err := c.Sandboxes.Create(t.Context(), sandboxes.CreateRequest{Template: "desktop", Timeout: time.Minute})
+			return err
+		}
+		var all sync.WaitGroup
+		for range 8 {
+			all.Go(func() { wantKind(t, create(), errdefs.ErrUnavailable, "takes about") })
+		}
+		all.Wait()
+		if _, _, err := c.Templates.Install(t.Context(), "desktop", templates.InstallSpec{}); err != nil || len(c.Node.Requests()) != before+1 {
+			t.Fatalf("got %v and %d builds, want one", err, len(c.Node.Requests())-before)
+		}
+		finishInstall(t, c, "no network")
+		wantKind(t, create(), errdefs.ErrConflict, "no network")
+		<-time.After(5 * time.Minute)
+		c.Join(t, c.Node)
+		wantKind(t, create(), errdefs.ErrUnavailable, "being built")
+		finishInstall(t, c, "")
+		if err := create(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestOwnTemplateWinsOnlyInItsProject(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	tenant, own := types.Confined(t.Context(), "other", false), types.InProject(t.Context(), "")
+	_, _, err := c.Templates.ResolveOrInstall(tenant, "desktop")
+	wantKind(t, err, errdefs.ErrUnavailable, "being built")
+	installed := finishInstall(t, c, "")
+	wantKind(t, c.Templates.MayChange(own, "builtin/desktop", types.KeySandboxes), errdefs.ErrDenied, "built in")
+	if err := c.Templates.MayChange(own, "desktop", types.KeySandboxes); err != nil {
+		t.Error(err)
+	}
+	built := servertest.MustBuild(t, c, "desktop", "sha256:e")
+	if _, b, err := c.Templates.ResolveOrInstall(own, "desktop"); b.ID != built.ID {
+		t.Errorf("its project got %s, %v", b.ID, err)
+	}
+	if _, b, err := c.Templates.ResolveOrInstall(tenant, "desktop"); b.ID != installed {
+		t.Errorf("another project got %s, %v", b.ID, err)
+	}
+}
+
+func TestInstallErrors(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	_, _, err := c.Templates.Install(t.Context(), "typo", templates.InstallSpec{})
+	wantKind(t, err, errdefs.ErrNotFound, "typo")
+	_, _, err = c.Templates.Install(t.Context(), "code-interpreter-v1", templates.InstallSpec{Options: []string{"cobol"}})
+	wantKind(t, err, errdefs.ErrInvalid, "java")
+	c.Node.NoEgressFilter = true // it announces no capabilities
+	c.Join(t, c.Node)
+	_, _, err = c.Templates.Install(t.Context(), "desktop", templates.InstallSpec{})
+	wantKind(t, err, errdefs.ErrUnavailable, "earlier version")
+}
+
+func TestStageCannotReadHost(t *testing.T) {
+	r := servertest.RecipeFrom("a")
+	r.By, r.Steps = types.KeyAdmin, []recipe.Step{{Type: recipe.Stage, Args: []string{"0", "dir:" + t.TempDir()}}, {Type: recipe.Stage, Args: []string{"1"}}}
+	_, _, err := servertest.NewCluster(t, nil).Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "x", Recipe: r})
+	wantKind(t, err, errdefs.ErrDenied, "path on a host")
+}
