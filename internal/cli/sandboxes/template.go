@@ -24,7 +24,7 @@ func (tc templateCommands) templateCommand() *cobra.Command {
 		Short:   "Manage sandbox templates",
 		Example: "  cloister template build . --name app\n" +
 			"  cloister sandbox create --template app",
-	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
+	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateInstall(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
 		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateEngine(), tc.templateSetEgress(), tc.templatePublic("publish", true),
 		tc.templatePublic("unpublish", false), tc.templateRemove())
 }
@@ -213,6 +213,7 @@ func (tc templateCommands) templateCreate() *cobra.Command {
 	c.Flags().StringArrayVar(&req.Sources, "from", nil, "`source` of the root file system (repeatable, tried in order)")
 	engineFlag(c, &req.Engine, templateEngineHelp)
 	bareFlag(c, &req.Bare)
+	servicesFlag(c, &req.Steps)
 	registryFlags(c, &req.Username, &req.Password)
 	res.add(c, "the server's setting")
 	return c

@@ -20,17 +20,19 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/services"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
 // buildFlags are the flags of `template build`.
 type buildFlags struct {
-	req          client.CreateTemplateRequest
-	res          resourceFlags
-	context      string
-	args         []string
-	start, ready string
-	noWait       bool
+	req           client.CreateTemplateRequest
+	res           resourceFlags
+	context       string
+	args, secrets []string
+	target        string
+	start, ready  string
+	noWait        bool
 }
 
 const buildHelp = `Build a template from a Dockerfile.
@@ -45,9 +47,9 @@ Steps start as root in /. Unless the Dockerfile sets otherwise, the template's s
 CMD and ENTRYPOINT become the start command, which runs during the build. Once the ready command
 succeeds, its processes are checkpointed, and each sandbox starts with them running.
 
-Not supported: multi-stage builds, COPY --from, ADD of URLs and archives, and RUN with secrets or
-bind mounts. Ignored with a warning: LABEL, EXPOSE, VOLUME, HEALTHCHECK, STOPSIGNAL, ONBUILD and
-MAINTAINER.`
+Without a start command, enabled services such as Docker and PostgreSQL are started and checkpointed.
+
+Ignored with a warning: LABEL, EXPOSE, VOLUME, HEALTHCHECK, STOPSIGNAL, ONBUILD and MAINTAINER.`
 
 const buildExample = `  cloister template build . --name app:v2 --tag latest --memory 1GiB
   cloister template build docker/Dockerfile --context . --name app --build-arg VERSION=3
@@ -81,6 +83,9 @@ func (tc templateCommands) templateBuild() *cobra.Command {
 	fl.StringVar(&f.context, "context", "", "build context `directory` (default: the Dockerfile's directory)")
 	fl.StringVar(&f.req.FromTemplate, "from-template", "", "base template to use instead of the FROM image")
 	fl.StringArrayVar(&f.args, "build-arg", nil, "value of an ARG, as `NAME=VALUE` (repeatable)")
+	fl.StringArrayVar(&f.secrets, "secret", nil, "secret for RUN --mount, as `id=NAME,src=FILE` or id=NAME,env=VARIABLE (repeatable)")
+	fl.StringVar(&f.target, "target", "", "`stage` to build (default: the last)")
+	servicesFlag(c, &f.req.Steps)
 	fl.StringVar(&f.start, "start-cmd", "", "start `command`; empty for none (default: CMD and ENTRYPOINT)")
 	fl.StringVar(&f.ready, "ready-cmd", "", "`command` that succeeds once the start command is ready (default: wait 20 s)")
 	fl.BoolVar(&f.req.Force, "force", false, "run every step, ignoring the cache")
@@ -93,6 +98,17 @@ func (tc templateCommands) templateBuild() *cobra.Command {
 	return c
 }
 
+// servicesFlag adds --services, which becomes the last step.
+func servicesFlag(c *cobra.Command, steps *[]client.BuildStep) {
+	c.Flags().Func("services", "`mode` for starting enabled services: on, off, or auto for only without a start command (default: auto)", func(mode string) error {
+		if !slices.Contains([]string{services.Auto, services.On, services.Off}, mode) {
+			return errors.New("expected auto, on or off")
+		}
+		*steps = []client.BuildStep{{Type: recipe.Env, Args: []string{services.Variable, mode}}}
+		return nil
+	})
+}
+
 // buildFrom reads the Dockerfile, uploads its files, and starts the build.
 func (tc templateCommands) buildFrom(c *cobra.Command, f *buildFlags, at string) (err error) {
 	ctx := c.Context()
@@ -100,6 +116,9 @@ func (tc templateCommands) buildFrom(c *cobra.Command, f *buildFlags, at string)
 		return &command.UsageError{Err: errors.New("template build: --name is required, such as --name app or --name app:v2")}
 	}
 	if f.req.Resources, err = f.res.read(); err != nil {
+		return err
+	}
+	if f.req.Secrets, err = buildSecrets(f.secrets, tc.Environ); err != nil {
 		return err
 	}
 	src, err := f.read(at)
@@ -123,9 +142,11 @@ func (tc templateCommands) buildFrom(c *cobra.Command, f *buildFlags, at string)
 	if err != nil {
 		return err
 	}
-	if f.req.Steps, err = tc.sendFiles(ctx, cn, src); err != nil {
+	steps, err := tc.sendFiles(ctx, cn, src)
+	if err != nil {
 		return err
 	}
+	f.req.Steps = slices.Concat(steps, f.req.Steps)
 	return tc.startBuild(ctx, f.req, !f.noWait)
 }
 
@@ -150,7 +171,7 @@ func (f *buildFlags) read(at string) (*buildSource, error) {
 	if err != nil {
 		return nil, err // names the file
 	}
-	file, err := recipe.ParseDockerfile(text, recipe.Options{Args: args, FromTemplate: f.req.FromTemplate != ""})
+	file, err := recipe.ParseDockerfile(text, recipe.Options{Args: args, Target: f.target, FromTemplate: f.req.FromTemplate != ""})
 	if err != nil {
 		return nil, &command.UsageError{Err: fmt.Errorf("%s: %w", name, err)}
 	}
