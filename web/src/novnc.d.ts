@@ -6,6 +6,7 @@ declare module '@novnc/novnc' {
     focusOnClick: boolean
     background: string
     disconnect(): void
+    sendCredentials(credentials: { password: string }): void
     focus(): void
     sendKey(keysym: number, code: string | null, down?: boolean): void
     clipboardPasteFrom(text: string): void

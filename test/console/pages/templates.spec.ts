@@ -59,3 +59,29 @@ test('fixes a Dockerfile, streams the build log, cancels and rebuilds', async ({
   await expect(page.getByRole('button', { name: 'Create sandbox' })).toBeVisible({ timeout: 120_000 })
   expect(sent.map(one => one.includes('hunter2')), 'uploaded once, without ignored files').toEqual([false])
 })
+
+test('builds a Dockerfile with stages and a secret', async ({ page }) => {
+  await page.goto('templates?new=template')
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Name').fill('staged')
+  const first = `FROM a AS first\nRUN --mount=type=secret,id=word,env=WORD echo "got $WORD" ${crypto.randomUUID()} >/f`
+  await dialog.getByLabel('Dockerfile', { exact: true }).fill(`${first}\nFROM a\nCOPY --from=first /f /g\nRUN cat /g`)
+  await dialog.getByLabel('Base template').selectOption('base')
+  await dialog.getByLabel('Build secrets').fill('word=sesame')
+  await dialog.getByRole('button', { name: 'Build', exact: true }).click()
+  await expect(page.getByRole('log')).toContainText('got sesame', { timeout: 120_000 })
+})
+
+test('requests a built-in template with its options', async ({ page }) => {
+  // The real build takes minutes, so the server is asked for the same options of a template that lacks them.
+  await page.route('**/v1/builtin-templates/code-interpreter-v1', route =>
+    route.continue({ url: route.request().url().replace('code-interpreter-v1', 'desktop') }),
+  )
+  await page.goto('templates')
+  await page.getByRole('button', { name: 'Install built-in' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Include java').check()
+  await expect(dialog).toContainText('cloister template install code-interpreter-v1 --with java')
+  await dialog.getByRole('button', { name: 'Build', exact: true }).click()
+  await expect(dialog.getByRole('alert')).toContainText('has no option "java"')
+})

@@ -17,6 +17,7 @@ import { Summary } from './sandbox/summary'
 
 const parts = {
   terminal: lazy(() => import('./sandbox/terminal')),
+  screen: lazy(() => import('./sandbox/screen')),
   files: lazy(() => import('./sandbox/files')),
   logs: lazy(() => import('./sandbox/logs')),
   egress: lazy(() => import('./sandbox/egress')),
@@ -35,7 +36,7 @@ export function SandboxPage() {
   const found = useQuery(query(id))
   const gone = found.error instanceof ApiError && found.error.status === 404
   const tabs = (Object.keys(t.sandboxes.tabs) as (keyof typeof t.sandboxes.tabs)[]).filter(
-    item => can.use || (item !== 'terminal' && item !== 'files'),
+    item => can.use || !['terminal', 'files', 'screen'].includes(item),
   )
   const Part = parts[tab as keyof typeof parts]
   return (

@@ -17,6 +17,7 @@ import { t } from '../text'
 import { latest, nameOf, tagsOf } from './template/parts'
 
 const NewTemplate = lazy(() => import('./template/new'))
+const InstallTemplate = lazy(() => import('./template/install'))
 
 type Template = Schema<'Template'>
 
@@ -68,12 +69,27 @@ export function Templates() {
           of={Object.entries(t.templates.kinds).map(([value, name]) => ({ value, name }))}
         />
       }
-      actions={can.use && <Button onClick={() => open('template')}>{t.templates.create}</Button>}
+      actions={
+        can.use && (
+          <>
+            {can.adminCluster && (
+              <Button variant="default" onClick={() => open('builtin')}>
+                {t.templates.install}
+              </Button>
+            )}
+            <Button onClick={() => open('template')}>{t.templates.create}</Button>
+          </>
+        )
+      }
       empty={<Empty title={t.templates.none} hint={t.templates.noneHint} command="cloister template build . --name app" />}
     >
       {search.new && (
         <Suspense>
-          <NewTemplate close={() => open(undefined)} />
+          {search.new === 'builtin' ? (
+            <InstallTemplate close={() => open(undefined)} />
+          ) : (
+            <NewTemplate close={() => open(undefined)} />
+          )}
         </Suspense>
       )}
     </Listing>

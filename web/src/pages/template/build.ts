@@ -17,12 +17,14 @@ export function command(values: Values): string {
     shell`cloister template build ${values.directory || '.'} --name ${name}`,
     flag('from-template', values.base),
     ...(hasBuildArgs(values) ? (values.args ?? '').split('\n').map(item => flag('build-arg', item)) : []),
+    ...(hasSecrets(values) ? (values.secrets?.match(/^[\w.-]+(?==)/gm) ?? []).map(id => flag('secret', `id=${id}`)) : []),
     hasStartCommand(values) ? flag('ready-cmd', values.ready) : '',
     sizes,
   ].join('')
 }
 
-/** These report whether the Dockerfile can use build arguments and a ready command. */
+/** These report whether the Dockerfile can use secrets, build arguments and a ready command. */
+export const hasSecrets = (values: Values) => values.from !== 'image' && /type=secret/.test(values.dockerfile ?? '')
 export const hasBuildArgs = (values: Values) => values.from !== 'image' && /^\s*ARG\s/im.test(values.dockerfile ?? '')
 export const hasStartCommand = (values: Values) =>
   values.from !== 'image' && /^\s*(CMD|ENTRYPOINT)\s/im.test(values.dockerfile ?? '')
@@ -48,6 +50,7 @@ async function prepare(values: Values, context: Context, { signal, onProgress }:
     })
   }
   if (hasStartCommand(values) && values.ready?.trim()) plan.template.ready_command = values.ready.trim()
+  if (hasSecrets(values)) plan.template.secrets = pairs(values.secrets ?? '')
   return plan
 }
 

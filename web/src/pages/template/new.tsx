@@ -5,7 +5,7 @@ import type { Schema } from '../../api/client'
 import { templates } from '../../api/queries'
 import { type Field, Form, type Values } from '../../parts/form'
 import { t } from '../../text'
-import { build, command, hasBuildArgs, hasStartCommand } from './build'
+import { build, command, hasBuildArgs, hasSecrets, hasStartCommand } from './build'
 import { type Context, contextOf, dockerfileOf, textOf } from './context'
 import { nameOf } from './parts'
 
@@ -57,6 +57,7 @@ export default function NewTemplate({ again, close }: { again?: Schema<'Template
       when: ofFile,
     },
     { name: 'args', label: text.args, hint: text.argsHint, kind: 'lines', when: hasBuildArgs },
+    { name: 'secrets', label: text.secrets, hint: text.secretsHint, kind: 'lines', when: hasSecrets },
     { name: 'ready', label: text.ready, hint: text.readyHint, when: hasStartCommand },
     { name: 'cpu', label: text.cpu, hint: text.defaultHint, half: true },
     { name: 'memory', label: text.memory, hint: text.defaultHint, half: true },

@@ -1,6 +1,11 @@
 export const templates = {
   title: 'Templates',
   create: 'Create template',
+  install: 'Install built-in',
+  installHint: 'The build takes several minutes. All projects can use the template.',
+  include: (option: string) => `Include ${option}`,
+  secrets: 'Build secrets',
+  secretsHint: 'One ID=value per line. They are not stored in the template.',
   name: 'Name',
   kind: 'Type',
   state: 'State',
