@@ -54,7 +54,7 @@ func TestSDK(t *testing.T) {
 // runNode runs test files with the Node.js from the npm packages, because the host's version may be too old for the newest SDK.
 func runNode(t *testing.T, dir string, env []string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 14*time.Minute)
 	defer cancel()
 	programs := filepath.Join(dir, "node_modules", ".bin")
 	cmd := exec.CommandContext(ctx, filepath.Join(programs, "node"), append([]string{"--test", "--test-concurrency=1", "--test-reporter=spec"}, args...)...)

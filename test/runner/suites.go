@@ -51,7 +51,7 @@ const emulationWeight = 2
 
 // suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
 func suites() []suite {
-	return slices.Concat(defaultSuites(), slowSuites(), classSuites(), fullSuites())
+	return slices.Concat(defaultSuites(), slowSuites(), classSuites(), fullSuites(), templateSuites())
 }
 
 func defaultSuites() []suite {
@@ -66,6 +66,14 @@ func defaultSuites() []suite {
 			first: []string{"TestStorm", "TestMatrix", "TestDrivers", "TestWorkshopOfVMs", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"},
 		},
 	}
+}
+
+// templateSuites install Debian packages into templates.
+func templateSuites() []suite {
+	return []suite{{
+		name: "builtin", tier: tierFull, packages: []string{"test/e2e"}, weight: 2 * emulationWeight, timeout: 90 * time.Minute,
+		tests: []string{"TestBuiltinTemplates", "TestEvaluationHarness"},
+	}}
 }
 
 func slowSuites() []suite {

@@ -1,0 +1,42 @@
+import { Sandbox } from '@e2b/desktop'
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { api, eventually, key, port, proxy, using } from '../sdk/support.mjs'
+
+async function greeting(url, headers) {
+  const socket = new WebSocket(url.replace('http', 'ws'), { headers })
+  const [message] = await once(socket, 'message', { signal: AbortSignal.timeout(60_000) })
+  socket.close()
+  return message.data.text()
+}
+
+test('the desktop SDK', (t) =>
+  using(Sandbox.create({ timeoutMs: 900_000, resolution: [800, 600] }), async (s) => {
+    const focused = (title) => eventually(() => s.getCurrentWindowId().then((id) => s.getWindowTitle(id)).then((got) => got.includes(title), () => s.wait(1000)), title, 240_000)
+
+    await t.test('takes a screenshot and moves the mouse', async () => {
+      const png = Buffer.from(await s.screenshot())
+      assert.deepEqual({ width: png.readUInt32BE(16), height: png.readUInt32BE(20) }, await s.getScreenSize())
+      await s.moveMouse(123, 234)
+      assert.deepEqual(await s.getCursorPosition(), { x: 123, y: 234 })
+    })
+
+    await t.test('streams the screen to noVNC and to the console', async () => {
+      await s.stream.start()
+      for (const file of ['/vnc.html', '/vendor/pako/lib/zlib/inflate.js']) assert.equal((await port(s, 6080, file)).status, 200, file)
+      assert.match(await greeting(`${proxy}/sandbox/${s.sandboxId}/6080/websockify`), /^RFB /)
+      assert.match(await greeting(`${api}/v1/sandboxes/${s.sandboxId}/screen`, { 'X-API-Key': key }), /^RFB /)
+      await s.stream.stop()
+    })
+
+    await t.test('clicks and types in a browser', async () => {
+      await s.updateNetwork({ allowInternetAccess: false })
+      await s.files.write('page.html', '<title>loaded</title><textarea style="width:100%;height:95vh" oninput="document.title=this.value"></textarea>')
+      await s.launch('google-chrome', 'file:///home/user/page.html')
+      await focused('loaded')
+      await s.leftClick(400, 380)
+      await s.write('typed text')
+      await focused('typed text')
+    })
+  }))

@@ -1,0 +1,146 @@
+import { Sandbox } from '@e2b/code-interpreter'
+import { Template } from 'e2b'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { eventually, removeTemplates, unique, using } from '../sdk/support.mjs'
+
+const interpreterTest = (name, fn, opts) => test(name, () => using(Sandbox.create({ timeoutMs: 900_000, ...opts }), fn))
+
+/** Runs a cell that must succeed, and returns its value or else its output. */
+async function value(s, code, opts) {
+  const cell = await s.runCode(code, { timeoutMs: 180_000, ...opts })
+  assert.equal(cell.error, undefined, `${code}: ${JSON.stringify(cell.error)}`)
+  return cell.text ?? cell.logs.stdout.join('')
+}
+
+interpreterTest('Python returns output, values, data, images and errors', async (s) => {
+  const first = await s.runCode('import sys\nprint("a", 1)\nprint("b", file=sys.stderr)\nlist(range(2000))')
+  assert.deepEqual([first.executionCount, first.logs, first.results[0].json.length], [1, { stdout: ['a 1\n'], stderr: ['b\n'] }, 2000])
+  const frame = await s.runCode('import pandas as pd\npd.DataFrame({"n": [1.5, None], "at": pd.to_datetime(["2024-01-02", None])})')
+  assert.deepEqual(frame.results[0].data, { n: [1.5, null], at: ['2024-01-02T00:00:00', null] })
+  const images = await s.runCode('from PIL import Image\ni = Image.new("RGB", (2, 2))\ni.show()\ni.save("i.png")')
+  assert.deepEqual(images.results.map((r) => r.png.slice(0, 5)), ['iVBOR', 'iVBOR'])
+  assert.deepEqual((await s.runCode('display({"x/own": "y"}, raw=True)')).results[0].raw.extra, { 'x/own': 'y' })
+  const { error } = await s.runCode('1 / 0')
+  assert.equal(error.name, 'ZeroDivisionError')
+  assert.doesNotMatch(error.traceback, /\x1b/)
+  assert.equal(await value(s, 'import asyncio\nawait asyncio.sleep(0, "awaited")'), 'awaited')
+  await assert.rejects(s.runCode('await asyncio.sleep(600)', { timeoutMs: 1000 }), /timed out/)
+  assert.equal(await value(s, 'import os\n_ = os.system(f"echo {i.width}")'), '2\n')
+  assert.equal(await value(s, 'import multiprocessing\ndef twice(n): return 2 * n\nmultiprocessing.Pool(1).map(twice, [2])'), '[4]')
+  assert.match(await value(s, '!whoami; pwd'), /root\s+\/home\/user/)
+  assert.match((await s.runCode('display({"text/html": "x" * (65 << 20)}, raw=True)')).logs.stderr[0], /more than 64 MiB/)
+})
+
+interpreterTest('the documented libraries are installed', async (s) => {
+  assert.equal(await value(s, 'import scipy, sklearn, seaborn, openpyxl, requests, bs4\n"imported"'), 'imported')
+})
+
+interpreterTest('output arrives while the cell runs', async (s) => {
+  const code = 'import os, time\nprint("waiting")\nwhile not os.path.exists("seen"): time.sleep(0.02)\n"released"'
+  assert.equal(await value(s, code, { onStdout: () => s.files.write('seen', '') }), 'released')
+})
+
+interpreterTest('figures have chart data', async (s) => {
+  const chart = async (code) => {
+    const cell = await s.runCode(`import matplotlib.pyplot as plt, pandas as pd\n${code}\nplt.show()`)
+    assert.deepEqual([cell.error, cell.logs.stderr, cell.results.length], [undefined, [], 1])
+    assert.ok(cell.results[0].png)
+    return cell.results[0].chart
+  }
+  const line = await chart('plt.plot([1, 2], [3, 4]); plt.xlabel("Time [s]"); plt.savefig("f.png")')
+  assert.deepEqual([line.type, line.x_unit, line.elements], ['line', 's', [{ label: 'Line 0', points: [[1, 3], [2, 4]] }]])
+  for (const bars of ['plt.bar(["a", "b"], [5, 5])', 'plt.barh(["a", "b"], [5, 5])', 'pd.Series({"a": 5, "b": 5}).plot.bar()']) {
+    assert.deepEqual((await chart(bars)).elements.map((e) => [e.label, e.value]), [['a', 5], ['b', 5]], bars)
+  }
+  assert.match((await chart('pd.Series([1, 2, 3], pd.date_range("2024-03-01", periods=3)).plot()')).elements[0].points[1][0], /^2024-03-02T/)
+  assert.deepEqual((await chart('plt.pie([3, 1])')).elements.map((e) => e.angle), [270, 90])
+  for (const option of ['vert=True', 'vert=False', 'patch_artist=True']) {
+    assert.deepEqual((await chart(`plt.boxplot([1, 2, 3, 4, 50], labels=["x"], ${option})`)).elements, [
+      { label: 'x', min: 1, first_quartile: 2, median: 3, third_quartile: 4, max: 4, outliers: [50] },
+    ])
+  }
+  assert.deepEqual((await chart('_, (a, b) = plt.subplots(2); a.scatter([1], [2]); b.imshow([[1]])')).elements.map((c) => c.type), ['scatter', 'unknown'])
+})
+
+const node = { set: 'const n = 41', get: 'n + 1', variable: 'void process.stdout.write(process.env.V)', fail: 'throw new Error("no")', hang: 'for (;;);' }
+const languages = {
+  python: { set: 'n = 41', get: 'n + 1', variable: 'import os; print(os.environ["V"], end="")', fail: 'raise ValueError()', hang: 'while True: pass' },
+  javascript: node,
+  typescript: { ...node, set: 'const n: number = 41', hang: 'await new Promise<void>(() => {})' },
+  bash: { set: 'declare n=41', get: 'echo $((n + 1))', variable: 'printf %s "$V"', fail: 'false', hang: 'f() { sleep 600; n=0; }; f; n=0' },
+  r: { set: 'n <- 41', get: 'cat(n + 1)', variable: 'cat(Sys.getenv("V"))', fail: 'stop("no")', hang: 'Sys.sleep(600)' },
+  java: { set: 'int n = 41;', get: 'n + 1', variable: 'System.out.print(System.getProperty("V"))', fail: 'n / 0', hang: 'Thread.sleep(600000)' },
+}
+for (const [language, code] of Object.entries(languages)) {
+  interpreterTest(`${language} has variables, and retains its state after an error, a timeout and a pause`, async (s) => {
+    const envs = { V: `'"\\ $(x)\nü` }
+    await value(s, code.set, { language })
+    assert.equal(await value(s, code.variable, { language, envs }), envs.V)
+    assert.ok((await s.runCode(code.fail, { language })).error)
+    await assert.rejects(s.runCode(code.hang, { language, envs, timeoutMs: 2000 }), /timed out/)
+    assert.equal(await value(s, code.variable, { language }), 'of the sandbox')
+    await s.pause()
+    await s.connect()
+    assert.equal((await value(s, code.get, { language })).trim(), '42')
+  }, { envs: { V: 'of the sandbox' } })
+}
+
+interpreterTest('JavaScript and TypeScript import, await and redeclare', async (s) => {
+  await s.files.write('own.mjs', 'export default 2')
+  for (const language of ['js', 'ts']) {
+    await value(s, 'import two from "./own.mjs"\nimport { sep as slash } from "path"\nexport const x = 1', { language })
+    assert.equal(await value(s, 'const x = (await import("os")).EOL.length\nslash + (two + x)', { language }), '/3')
+  }
+})
+
+interpreterTest('contexts are separate, and a restart retains the directory', async (s) => {
+  const context = await s.createCodeContext({ cwd: '/tmp' })
+  assert.deepEqual((await s.listCodeContexts()).map((c) => c.language), ['python', 'javascript', 'python'])
+  await value(s, 'x = 1', { context })
+  assert.equal((await s.runCode('x')).error.name, 'NameError')
+  await s.restartCodeContext(context)
+  assert.equal(await value(s, 'import os\nos.getcwd(), "x" in dir()', { context }), "('/tmp', False)")
+  await s.removeCodeContext(context)
+  await assert.rejects(s.runCode('1', { context }), /does not exist/)
+  await s.commands.run('python3 -m ipykernel install --name own', { user: 'root' })
+  assert.equal(await value(s, '6 * 7', { language: 'own' }), '42')
+})
+
+interpreterTest('sandboxes and forks draw their own random numbers, unless the user seeded them', async (s) => {
+  const draw = async (box) => [
+    ...(await box.runCode('import random, numpy, ssl, tempfile\n[random.random(), numpy.random.rand(), tempfile.mktemp(), ssl.RAND_bytes(8).hex()]')).results[0].json,
+    await value(box, 'Math.random()', { language: 'js' }),
+    await value(box, 'echo $RANDOM$RANDOM$RANDOM', { language: 'bash' }),
+  ]
+  const equalDraws = async (other) => {
+    const [ours, theirs] = [await draw(s), await draw(other)]
+    return ours.flatMap((drawn, i) => (drawn === theirs[i] ? [i] : []))
+  }
+  assert.deepEqual(await using(Sandbox.create(), equalDraws), [])
+  await value(s, 'random.seed(1); kept = 7')
+  await using((await s.fork())[0], async (fork) => {
+    assert.deepEqual(await equalDraws(fork), [0])
+    assert.equal(await value(fork, 'kept'), '7')
+  })
+})
+
+interpreterTest('a kernel that dies gives the reason and restarts', async (s) => {
+  assert.match((await s.runCode('import os; os._exit(3)')).error.value, /exit status 3/)
+  assert.match((await s.runCode('all = []\nwhile True: all.append(b"x" * (32 << 20))', { timeoutMs: 180_000 })).error.value, /out of memory/)
+  await value(s, 'import signal, time')
+  await assert.rejects(s.runCode('signal.signal(signal.SIGINT, signal.SIG_IGN); time.sleep(600)', { timeoutMs: 2000 }))
+  assert.match((await s.runCode('1')).logs.stderr[0], /lost its state.*ignored the interrupt/)
+  await s.commands.run('pkill -9 -f "[g]uest interpreter"', { user: 'root' })
+  await eventually(() => s.listCodeContexts().catch(() => false), 'a new interpreter')
+  assert.equal(await value(s, '6 * 7'), '42')
+})
+
+test('derived templates run code with the inherited start command and with their own', async (t) => {
+  for (const finish of [(template) => template, (template) => template.setStartCmd('true', 'true')]) {
+    const name = unique('derived')
+    t.after(() => removeTemplates(name))
+    await Template.build(finish(Template().fromTemplate('code-interpreter-v1').setEnvs({ V: name })), name)
+    assert.equal(await using(Sandbox.create(name), (s) => value(s, 'import os; os.environ["V"]')), name)
+  }
+})

@@ -1,0 +1,92 @@
+package e2e_test
+
+import (
+	"encoding/json"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+func mustCLI(tb testing.TB, d *harness.Daemon, args ...string) string {
+	tb.Helper()
+	out, code := d.CLI(tb.Context(), args...)
+	if code != 0 {
+		tb.Fatalf("cloister %v: exit code %d: %s", args, code, out)
+	}
+	return strings.TrimSpace(out)
+}
+
+// TestBuiltinTemplates builds the built-in templates from Debian's archive and uses them with their SDKs.
+func TestBuiltinTemplates(t *testing.T) {
+	d := harness.Start(t, harness.Debian, "--base-tools", "--pool-min", "0", "--pool-max", "1")
+	here := filepath.Join(harness.Root(), "test", "e2e")
+	harness.InstallPackages(t, here)
+	t.Run("base", func(t *testing.T) {
+		base, err := d.Client().GetTemplate(t.Context(), "base")
+		if err != nil || len(base.Builds) != 2 || base.Builds[0].State != client.BuildBuilding {
+			t.Fatalf("got %+v, %v; want a daemon that is ready before its second build", base, err)
+		}
+		mustCLI(t, d, "template", "follow", base.Builds[0].ID)
+		mustCLI(t, d, "sandbox", "exec", mustCLI(t, d, "sandbox", "create"), "node -v && npm -v && echo 'int main(){}' >a.c && make a && ./a")
+	})
+	t.Run("tutorial", func(t *testing.T) {
+		runPage(t, d, "docs/tutorial/first-chart.md", 30*time.Minute, "make up", "sudo install ", "npm install ")
+	})
+	for _, c := range [][]string{{"mcp", "mcp-gateway"}, {"desktop", "desktop"}, {"interpreter", "code-interpreter-v1", "--with", "r,java"}} {
+		t.Run(c[0], func(t *testing.T) {
+			mustCLI(t, d, append([]string{"template", "install"}, c[1:]...)...)
+			runNode(t, here, d.Env(), filepath.Join("builtin", c[0]+".test.mjs"))
+		})
+	}
+	t.Run("bundle", func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "bundle")
+		var made struct {
+			Signer string `json:"signed_by"`
+		}
+		out := mustCLI(t, d, "bundle", "create", file, "--key", file+".key", "--template", "builtin/code-interpreter-v1", "-o", "json")
+		if err := json.Unmarshal([]byte(out), &made); err != nil {
+			t.Fatal(err)
+		}
+		other := harness.Start(t)
+		mustCLI(t, other, "bundle", "import", file, "--signed-by", made.Signer)
+		connectMCP(t, other).ok("run_code", args{"code": "import matplotlib.pyplot as plt; plt.plot([1, 2]);"}, "image/png")
+	})
+}
+
+// TestEvaluationHarness runs Docker, PostgreSQL, Redis and nginx from Debian's archive as services.
+func TestEvaluationHarness(t *testing.T) {
+	d := harness.Start(t, harness.Debian, "--pool-min", "0", "--pool-max", "0")
+	here := filepath.Join(harness.Root(), "test", "e2e")
+	harness.InstallPackages(t, here)
+	runNode(t, here, d.Env(), filepath.Join("builtin", "harness.test.mjs"))
+}
+
+// BenchmarkInterpreter reports the medians that builtin/bench.mjs measures, with and without a warm pool.
+func BenchmarkInterpreter(b *testing.B) {
+	d := harness.Start(b, harness.Debian)
+	harness.InstallPackages(b, filepath.Join(harness.Root(), "test", "e2e"))
+	mustCLI(b, d, "template", "install", "code-interpreter-v1")
+	measure := func(pool string) {
+		cmd := exec.CommandContext(b.Context(), "node_modules/.bin/node", "builtin/bench.mjs")
+		cmd.Env = d.Env()
+		out, err := cmd.CombinedOutput()
+		var medians map[string]float64
+		if err != nil || json.Unmarshal(out, &medians) != nil {
+			b.Fatalf("%v: %s", err, out)
+		}
+		for name, median := range medians {
+			b.ReportMetric(median, pool+"-"+name)
+		}
+	}
+	measure("warm")
+	d.Signal(syscall.SIGTERM)
+	d.Flags = append(d.Flags, "--pool-min", "0", "--pool-max", "0")
+	d.Up()
+	measure("cold")
+}
