@@ -63,7 +63,7 @@ func TestMCPServer(t *testing.T) {
 	foreign := mustCLI(t, d, "sandbox", "create")
 	c := connectMCP(t, d, "--template", "base", "--max-sandboxes", "2", "--max-snapshots", "1", "--max-output", "200", "--deny-out", "192.0.2.0/24")
 
-	c.ok("write_file", args{"path": "d/f", "content": "one two two"}, "/home/user/d/f")
+	c.ok("write_file", args{"path": "d/f", "content": "one two-two"}, "/home/user/d/f")
 	c.fails("edit_file", args{"path": "d/f", "old_text": "two", "new_text": "2"}, "2 times")
 	c.ok("edit_file", args{"path": "d/f", "old_text": "one", "new_text": "1"}, "")
 	c.ok("list_files", args{"path": "d"}, "f (9 bytes)")
@@ -82,7 +82,7 @@ func TestMCPServer(t *testing.T) {
 	for tool, in := range map[string]args{"fork_sandbox": {}, "create_sandbox": {"snapshot_id": snapshot}} {
 		id := c.ok(tool, in, "")
 		c.fails(tool, in, "limit of 2")
-		c.ok("read_file", args{"sandbox_id": id, "path": "d/f"}, "1 two two")
+		c.ok("read_file", args{"sandbox_id": id, "path": "d/f"}, "1 two-two")
 		if box, err := d.Client().GetSandbox(t.Context(), id); err != nil || !reflect.DeepEqual(box.Egress.Deny, []string{"192.0.2.0/24"}) {
 			t.Errorf("%s: got %+v, %v; want the rules of the flags", tool, box.Egress, err)
 		}

@@ -162,7 +162,7 @@ func serve(ctx context.Context) error {
 		}
 		g.upstreams = append(g.upstreams, u)
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(tokenFile), 0o700), os.WriteFile(tokenFile, []byte(g.token), 0o600)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(tokenFile), 0o700), os.WriteFile(tokenFile, []byte(g.token), 0o600)); err != nil { //nolint:gosec // a constant path
 		return err
 	}
 	_, err = os.Stdout.WriteString(readyWord)
