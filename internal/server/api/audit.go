@@ -29,12 +29,16 @@ func (op *operation) record() {
 	}
 	op.edge.audit.Add(r)
 	// With several servers, the response waits until its record would survive a failover.
+	var err error
 	switch {
 	case r.Anonymous || r.Status == http.StatusUnauthorized:
 	case r.Status >= http.StatusBadRequest || op.route.action.Resource == "sandboxes":
-		op.edge.audit.Secure(op.request.Context())
+		err = op.edge.audit.Secure(op.request.Context())
 	default:
-		op.edge.audit.Commit(op.request.Context())
+		err = op.edge.audit.Persist(op.request.Context())
+	}
+	if err != nil && r.Status < http.StatusBadRequest {
+		panic(http.ErrAbortHandler) // the client must not see an acknowledgment
 	}
 }
 

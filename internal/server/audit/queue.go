@@ -133,6 +133,18 @@ func (q *queue) discard(logged Marks) {
 	q.records = slices.DeleteFunc(slices.Clone(q.records), func(p Pending) bool { return logged.cover(p.ID) }) // callers of peek may still read the old slice
 }
 
+func (q *queue) lastIssued() ID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.issued
+}
+
+func (q *queue) has(id ID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.ContainsFunc(q.records, func(p Pending) bool { return p.ID == id })
+}
+
 func (q *queue) size() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -13,11 +13,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
 const (
 	// commitTimeout limits how long a request waits for its audit record to be replicated.
 	commitTimeout = 5 * time.Second
+	// persistTimeout also covers an election, and handOverPoll is the interval of the checks after one.
+	persistTimeout = 2 * commitTimeout
+	handOverPoll   = 20 * time.Millisecond
 	// maxMirrored is the number of queued records beyond which the log is too far behind to be bypassed.
 	maxMirrored = 64
 	// trySaveTimeout limits the periodic write of the head.
@@ -69,17 +73,33 @@ func (l *Log) Commit(ctx context.Context) {
 	}
 }
 
-// Secure is a faster Commit, which waits for no disk unless a standby fails. The queued records then survive the loss of a minority of the
+// Persist is Commit for a request that has queued a record. If this server has lost the leadership, it waits until the next leader has
+// taken the record. After an error, only this server may have it. Errors: ErrUnavailable.
+func (l *Log) Persist(ctx context.Context) error {
+	if !l.cfg.Replicated {
+		return nil
+	}
+	own := l.queue.lastIssued()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), persistTimeout)
+	defer cancel()
+	for l.Commit(ctx); l.queue.has(own); {
+		if !retry.Wait(ctx, handOverPoll) {
+			return errdefs.Unavailablef("no majority of the servers has the audit record")
+		}
+	}
+	return nil
+}
+
+// Secure is a faster Persist, which waits for no disk unless a standby fails. The queued records then survive the loss of a minority of the
 // servers.
-func (l *Log) Secure(ctx context.Context) {
-	r := l.replicator.Load()
-	if r == nil {
-		return
+func (l *Log) Secure(ctx context.Context) error {
+	if r := l.replicator.Load(); r != nil {
+		queued := l.queue.peek(maxMirrored + 1)
+		if len(queued) == 0 || len(queued) <= maxMirrored && (*r).Mirror(context.WithoutCancel(ctx), queued) == nil {
+			return nil
+		}
 	}
-	queued := l.queue.peek(maxMirrored + 1)
-	if len(queued) > maxMirrored || len(queued) > 0 && (*r).Mirror(context.WithoutCancel(ctx), queued) != nil {
-		l.Commit(ctx)
-	}
+	return l.Persist(ctx)
 }
 
 // Adopt queues records of another server. Chain skips those that the log has already. Errors: ErrExhausted.

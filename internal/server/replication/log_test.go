@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -198,7 +199,7 @@ func TestAuditRecordsSurviveTheLeaderOnce(t *testing.T) {
 			log.fail(store.ErrDeposed, committed)
 			for _, id := range []string{"b", "c"} {
 				old.audit(id)
-				old.cfg.Audit.Secure(t.Context())
+				must(t, old.cfg.Audit.Secure(t.Context()))
 			}
 			if w.Flush(t.Context()) == nil {
 				t.Fatal("the deposed leader's commit succeeded")
@@ -221,6 +222,27 @@ func TestAuditRecordsSurviveTheLeaderOnce(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A leader that was frozen during a request learns that it is deposed before it responds.
+func TestDeposedLeaderWaitsForTheHandOver(t *testing.T) {
+	log := &memoryLog{}
+	old := newServer(t, log, nil)
+	next := newServer(t, log, old)
+	old.audit("a")
+	synctest.Test(t, func(t *testing.T) {
+		if old.cfg.Audit.Secure(t.Context()) == nil {
+			t.Error("a record that only one server has counts as secure")
+		}
+	})
+	secured := make(chan error)
+	go func() { secured <- old.cfg.Audit.Secure(t.Context()) }()
+	w, _ := next.lead(t)
+	old.handOver(t, next, w)
+	must(t, <-secured)
+	if diff := cmp.Diff([]string{"a"}, next.audited(t)); diff != "" {
+		t.Errorf("the next leader's log (-want +got):\n%s", diff)
 	}
 }
 
