@@ -52,7 +52,7 @@ func NewJoinToken(fingerprint string) (JoinToken, error) {
 
 // ParseJoinToken parses a token, ignoring surrounding white space. Errors are ErrInvalid and never contain the secret.
 func ParseJoinToken(text string) (JoinToken, error) {
-	text = strings.TrimSpace(text)
+	text = strings.Join(strings.Fields(text), "") // a terminal or a mail may have wrapped it
 	parts := strings.Split(text, ".")
 	switch {
 	case text == "":

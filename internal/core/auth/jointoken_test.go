@@ -17,7 +17,7 @@ func TestJoinToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	read, err := ParseJoinToken("  " + made.Text + "\n")
+	read, err := ParseJoinToken("  " + made.Text[:40] + "\r\n  " + made.Text[40:] + "\n")
 	if err != nil {
 		t.Fatal(err)
 	}
