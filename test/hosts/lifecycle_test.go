@@ -4,6 +4,7 @@ package hosts_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,7 +31,13 @@ func create(t *testing.T, d *harness.Daemon) client.Sandbox {
 
 func run(t *testing.T, d *harness.Daemon, id, command string) string {
 	t.Helper()
-	out, code := d.CLI(t.Context(), "sandbox", "exec", id, command)
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	defer time.AfterFunc(hangTimeout, func() { cancel(errors.New(describeHang(d.DataDir(), id))) }).Stop()
+	out, code := d.CLI(ctx, "sandbox", "exec", id, command)
+	if ctx.Err() != nil {
+		t.Fatalf("%s did not finish: %v", command, context.Cause(ctx))
+	}
 	if code != 0 {
 		t.Fatalf("%s: exit code %d, output %q", command, code, out)
 	}
