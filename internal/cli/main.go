@@ -17,13 +17,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/client"
-	"github.com/cloister-dev/cloister/internal/cli/backups"
-	"github.com/cloister-dev/cloister/internal/cli/bench"
 	"github.com/cloister-dev/cloister/internal/cli/cluster"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/cli/iam"
-	"github.com/cloister-dev/cloister/internal/cli/install"
 	"github.com/cloister-dev/cloister/internal/cli/sandboxes"
 	"github.com/cloister-dev/cloister/internal/cli/vms"
 	"github.com/cloister-dev/cloister/internal/cli/workshops"
@@ -123,12 +119,10 @@ func Command() *cobra.Command {
 func root(a *command.App) *cobra.Command {
 	a.Version = version
 	root := &cobra.Command{
-		Use:   "cloister",
-		Short: "Run untrusted code in sandboxes on your own hosts",
-		Long:  "Cloister runs untrusted code in sandboxes on your own Linux hosts. It works with the E2B SDKs.",
-		Example: "  sudo cloister up --detach     # start a single-host cluster\n" +
-			"  eval \"$(sudo cloister env)\"   # point the E2B SDKs at it\n" +
-			"  cloister sandbox create",
+		Use:           "cloister",
+		Short:         "Run untrusted code in sandboxes on your own hosts",
+		Long:          "Cloister runs untrusted code in sandboxes on your own Linux hosts. It works with the E2B SDKs.",
+		Example:       firstSteps + "  cloister sandbox create",
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -140,11 +134,9 @@ func root(a *command.App) *cobra.Command {
 	})
 	root.SetGlobalNormalizationFunc(resolveFlagAlias)
 	a.Flags(root)
-	root.AddCommand(versionCommand(a), bench.Command(a))
-	root.AddCommand(daemoncmd.Commands(a)...)
-	root.AddCommand(install.Commands(a)...)
+	root.AddCommand(versionCommand(a))
+	root.AddCommand(hostCommands(a)...)
 	root.AddCommand(cluster.Commands(a)...)
-	root.AddCommand(backups.Commands(a)...)
 	root.AddCommand(iam.Commands(a)...)
 	root.AddCommand(sandboxes.Commands(a)...)
 	root.AddCommand(vms.Commands(a)...)

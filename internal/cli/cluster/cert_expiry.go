@@ -3,12 +3,10 @@ package cluster
 import (
 	"context"
 	"io"
-	"path/filepath"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -37,33 +35,4 @@ func certificateRows(ctx context.Context, w io.Writer, api *client.Client) {
 	if all.Stage != "" {
 		command.Row(w, "authority", stageText(all))
 	}
-}
-
-// certificateFindings returns findings about overdue certificates, from the local daemon. It returns nil if no daemon is running.
-func certificateFindings(ctx context.Context, dataDir string) []preflight.Finding {
-	own := client.NewLocal(filepath.Join(dataDir, "cloister.sock"))
-	defer own.Close()
-	st, err := own.GetStatus(ctx)
-	if err != nil {
-		return nil
-	}
-	if st.Member != nil {
-		if late := overdueRenewal(st.Member); late != "" {
-			return []preflight.Finding{{Check: "membership", Level: preflight.LevelWarn, Detail: "this host's certificate " + command.Expiry(st.Member.CertificateExpiresAt), Remedy: late[len(", and "):]}}
-		}
-		return nil
-	}
-	all, err := own.ListCertificates(ctx)
-	if err != nil {
-		return nil
-	}
-	var out []preflight.Finding
-	for _, one := range all.Certificates {
-		if one.Warning != "" {
-			out = append(out, preflight.Finding{
-				Check: "membership", Level: preflight.LevelWarn, Detail: "the certificate of " + one.Role + " " + one.Name + " " + one.Warning, Remedy: "`cloister cert ls` lists all of them",
-			})
-		}
-	}
-	return out
 }

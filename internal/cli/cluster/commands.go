@@ -17,8 +17,5 @@ type (
 // Commands returns the commands of this package.
 func Commands(a *command.App) []*cobra.Command {
 	c, nodes := clusterCommands{a}, nodeCommands{a}
-	return []*cobra.Command{
-		c.statusCommand(), c.inspectCommand(), c.doctorCommand(), c.waitCommand(), c.primeCommand(), c.eventCommand(), c.logsCommand(),
-		c.tokenCommand(), c.certCommand(), nodes.nodeCommand(), nodes.proxyCommand(), nodes.scheduleCommand(),
-	}
+	return append(c.hostCommands(), c.statusCommand(), c.eventCommand(), c.tokenCommand(), nodes.nodeCommand(), nodes.proxyCommand(), nodes.scheduleCommand())
 }

@@ -1,3 +1,5 @@
+//go:build linux
+
 package cluster
 
 import (
@@ -15,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/install"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 )
 
@@ -89,4 +92,52 @@ func backupFindings(ctx context.Context, dataDir string) []preflight.Finding {
 		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, "the server has no backup", "set backup-to, or run `cloister backup create`"
 	}
 	return []preflight.Finding{f}
+}
+
+// serverFindings reports the state of several servers. It returns nil unless this host is one of them and responds.
+func serverFindings(ctx context.Context, dataDir string) []preflight.Finding {
+	own := client.NewLocal(datadir.SocketPath(dataDir))
+	defer own.Close()
+	all, err := own.ListServers(ctx)
+	if err != nil || len(all.Servers) < 2 {
+		return nil
+	}
+	out := []preflight.Finding{{Check: "servers", Level: preflight.LevelOK, Detail: serverSummary(all)}}
+	for _, warning := range all.Warnings {
+		detail, remedy, _ := strings.Cut(warning, ": ")
+		out = append(out, preflight.Finding{Check: "servers", Level: preflight.LevelWarn, Detail: detail, Remedy: remedy})
+	}
+	if len(out) > 1 {
+		out[0].Level = preflight.LevelWarn
+	}
+	return out
+}
+
+// certificateFindings returns findings about overdue certificates, from the local daemon. It returns nil if no daemon is running.
+func certificateFindings(ctx context.Context, dataDir string) []preflight.Finding {
+	own := client.NewLocal(filepath.Join(dataDir, "cloister.sock"))
+	defer own.Close()
+	st, err := own.GetStatus(ctx)
+	if err != nil {
+		return nil
+	}
+	if st.Member != nil {
+		if late := overdueRenewal(st.Member); late != "" {
+			return []preflight.Finding{{Check: "membership", Level: preflight.LevelWarn, Detail: "this host's certificate " + command.Expiry(st.Member.CertificateExpiresAt), Remedy: late[len(", and "):]}}
+		}
+		return nil
+	}
+	all, err := own.ListCertificates(ctx)
+	if err != nil {
+		return nil
+	}
+	var out []preflight.Finding
+	for _, one := range all.Certificates {
+		if one.Warning != "" {
+			out = append(out, preflight.Finding{
+				Check: "membership", Level: preflight.LevelWarn, Detail: "the certificate of " + one.Role + " " + one.Name + " " + one.Warning, Remedy: "`cloister cert ls` lists all of them",
+			})
+		}
+	}
+	return out
 }

@@ -14,9 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -31,7 +29,7 @@ func (nc nodeCommands) nodeCommand() *cobra.Command {
 		Example: "  cloister node ls\n  sudo cloister node --detach",
 	},
 		nc.nodeList(), nc.nodeShow(), nc.nodeLabel(), nc.nodeTaint(), nc.nodeCordon(), nc.nodeUncordon(), nc.nodeDrain(), nc.nodeRemove())
-	return daemoncmd.RunsRoles(nc.App, c, daemon.Roles{Node: true})
+	return nc.runsRole(c)
 }
 
 func (nc nodeCommands) nodeList() *cobra.Command {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,18 +13,9 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
-
-// localState returns the local daemon's view of this host and its peers.
-func (cc clusterCommands) localState(ctx context.Context) (client.LocalHost, error) {
-	if !cc.Target.Root {
-		return client.LocalHost{}, errors.New("this command queries the local daemon: run it as root on that host (sudo cloister)")
-	}
-	return daemoncmd.LocalState(ctx, cc.Target.Socket())
-}
 
 // statusViews are the flags of `cloister status` that select a view of the local host.
 type statusViews struct{ targets, peers, connections, ipam, dns bool }

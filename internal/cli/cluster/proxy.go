@@ -9,8 +9,6 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
-	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -27,7 +25,7 @@ func (nc nodeCommands) proxyCommand() *cobra.Command {
 			"and deregisters. After proxy-drain-delay it stops accepting connections, then closes the open ones.",
 		Example: "  cloister join 192.0.2.1 --token TOKEN --role proxy\n  cloister proxy --detach",
 	}, nc.proxyList(), nc.proxyRemove())
-	return daemoncmd.RunsRoles(nc.App, c, daemon.Roles{Proxy: true})
+	return nc.runsRole(c)
 }
 
 func (nc nodeCommands) proxyList() *cobra.Command {

@@ -4,12 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/daemon/datadir"
-	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 )
 
 // serverSummary describes several servers in one line.
@@ -36,23 +33,4 @@ func serverRows(ctx context.Context, w io.Writer, api *client.Client) {
 	for _, warning := range all.Warnings {
 		command.Row(w, "", warning)
 	}
-}
-
-// serverFindings reports the state of several servers. It returns nil unless this host is one of them and responds.
-func serverFindings(ctx context.Context, dataDir string) []preflight.Finding {
-	own := client.NewLocal(datadir.SocketPath(dataDir))
-	defer own.Close()
-	all, err := own.ListServers(ctx)
-	if err != nil || len(all.Servers) < 2 {
-		return nil
-	}
-	out := []preflight.Finding{{Check: "servers", Level: preflight.LevelOK, Detail: serverSummary(all)}}
-	for _, warning := range all.Warnings {
-		detail, remedy, _ := strings.Cut(warning, ": ")
-		out = append(out, preflight.Finding{Check: "servers", Level: preflight.LevelWarn, Detail: detail, Remedy: remedy})
-	}
-	if len(out) > 1 {
-		out[0].Level = preflight.LevelWarn
-	}
-	return out
 }

@@ -13,8 +13,6 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
-	"github.com/cloister-dev/cloister/internal/cli/install"
 )
 
 func (cc clusterCommands) statusCommand() *cobra.Command {
@@ -41,12 +39,12 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 			st, err := cn.API.GetStatus(c.Context())
 			if err != nil {
 				if err = cn.Check(err); cn.Local {
-					err = daemoncmd.WithStopReason(err, cc.Target.DataDir)
+					err = cc.withStopReason(err)
 				}
 				return err
 			}
 			if again {
-				return install.Welcome(c.Context(), cc.App, cn, st)
+				return cc.welcome(c.Context(), cn, st)
 			}
 			return cc.Print(st, func(w io.Writer) { printStatus(c.Context(), w, cn.API, st) })
 		},

@@ -93,7 +93,7 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 	c.Flags().StringVar(&role, "role", role, "role of the joining host: node, proxy or server; a server receives all secrets of the cluster")
 	config.DurationVar(c.Flags(), &ttl, "ttl", ttl, "lifetime of the token, from 1s to 720h")
 	c.Flags().IntVar(&uses, "uses", uses, "number of hosts that can join with the token; 0 for no limit")
-	c.Flags().BoolVar(&replace, "replace", false, "let a host replace a down node of the same name; that node's paused sandboxes are\nrecovered from their replicas, and the node is removed")
+	c.Flags().BoolVar(&replace, "replace", false, "let a host replace a down node or server of the same name; a node's paused sandboxes are\nrecovered from their replicas, and the node is removed")
 	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }

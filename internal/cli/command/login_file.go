@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -33,7 +34,7 @@ func loginFileOf(environ []string) LoginFile {
 		}
 		return found
 	}
-	switch config, home := value("XDG_CONFIG_HOME"), value("HOME"); {
+	switch config, home := cmp.Or(value("XDG_CONFIG_HOME"), value("APPDATA")), value("HOME"); {
 	case filepath.IsAbs(config):
 		return LoginFile(filepath.Join(config, "cloister", "login.json"))
 	case filepath.IsAbs(home):

@@ -15,7 +15,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -233,13 +232,3 @@ func ShortID(id string) string { return id[:min(len(id), 8)] }
 
 // ConsoleURL returns the URL of the web console for an API URL.
 func ConsoleURL(api string) string { return strings.TrimSuffix(api, "/") + "/console/" }
-
-// FindingRows prints findings, each with its remedy on the next line.
-func FindingRows(w io.Writer, all []preflight.Finding) {
-	for _, f := range all {
-		Row(w, string(f.Level), f.Check, f.Detail)
-		if f.Remedy != "" {
-			Row(w, "", "", "-> "+f.Remedy)
-		}
-	}
-}

@@ -2,6 +2,7 @@ package command
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"unsafe"
 
@@ -11,6 +12,9 @@ import (
 // Arguments returns the process's arguments, and masks secrets in the original, which every user can read with `ps`. Call it before
 // anything else reads os.Args.
 func Arguments() []string {
+	if runtime.GOOS == "windows" { // os.Args is a copy there
+		return os.Args[1:]
+	}
 	var own []string
 	for _, arg := range os.Args[1:] {
 		own = append(own, strings.Clone(arg)) // the original is overwritten below

@@ -12,10 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/client"
-	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/daemon/datadir"
-	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -47,7 +44,7 @@ func (t *Target) flags(c *cobra.Command, environ []string) {
 	env := config.ClientFromEnvironment(environ)
 	f := c.PersistentFlags()
 	t.LoginFile = loginFileOf(environ)
-	t.Flagged, t.Root, t.domain, t.environURL, t.KeyVariable = f.Changed, os.Geteuid() == 0, env.Domain, env.APIURL, env.KeyVariable
+	t.Flagged, t.Root, t.domain, t.environURL, t.KeyVariable = f.Changed, mayOpenSocket(env.DataDir), env.Domain, env.APIURL, env.KeyVariable
 	f.StringVar(&t.DataDir, "data-dir", env.DataDir, "data `directory` of the local daemon [CLOISTER_DATA_DIR]")
 	f.StringVar(&t.APIURL, "api-url", env.APIURL, "`URL` of a remote API, or those of several servers with commas between them [CLOISTER_API_URL, E2B_API_URL]")
 	f.StringVar(&t.sandboxURL, "sandbox-url", env.SandboxURL, "`URL` of the sandbox proxy (default: reported by the API) [CLOISTER_SANDBOX_URL, E2B_SANDBOX_URL]")
@@ -106,22 +103,6 @@ func (t *Target) dial() (*clientconn.Conn, error) {
 		return nil, &UsageError{fmt.Errorf("no API key for %s: run `cloister login`, set E2B_API_KEY or --api-key, or run as root on the daemon's host without a URL", base)}
 	}
 	return clientconn.New(base, key, sandboxes), nil
-}
-
-// awaitSocket waits briefly for a running daemon that has no socket. A daemon reopens it when it joins a cluster, and when a second server
-// joins.
-func (t *Target) awaitSocket() {
-	const timeout, interval = 10 * time.Second, 50 * time.Millisecond
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	for again := true; again; again = retry.Wait(ctx, interval) {
-		if _, err := os.Stat(t.Socket()); err == nil {
-			return
-		}
-		if h, running := datadir.HolderOf(t.DataDir); !running || h.PID == os.Getpid() {
-			return
-		}
-	}
 }
 
 // Address returns the API URL, and the proxy URL if it is known.
@@ -199,25 +180,4 @@ func (t *Target) useSocket() bool {
 func (t *Target) UsesSocket() bool {
 	_, err := os.Stat(t.Socket())
 	return err == nil && t.Root && t.environURL == "" && !t.isRemoteDomain()
-}
-
-// Node returns the ID of the node on this host, or "" if none is running.
-func (t *Target) Node() string {
-	h, running := datadir.HolderOf(t.DataDir)
-	if !running {
-		return ""
-	}
-	return string(h.Node)
-}
-
-// startCommand returns the command that starts this host's daemon in its role.
-func (t *Target) startCommand() string {
-	roles, err := daemon.RolesOf(&config.Config{DataDir: t.DataDir})
-	switch {
-	case err != nil || roles.Server:
-		return "cloister up"
-	case roles.Proxy:
-		return "cloister proxy"
-	}
-	return "cloister node"
 }

@@ -154,7 +154,7 @@ func (c *Copier) copyTreeOut(ctx context.Context, remote, local string, mode fs.
 
 // copyLevels downloads the contents of a subdirectory, and returns the directories too deep for one listing.
 func (c *Copier) copyLevels(ctx context.Context, root *os.Root, remote, below string, dirs map[string]fs.FileMode) (deeper []string, err error) {
-	top, entries, err := c.Guest.List(ctx, path.Join(remote, below), maxDepth)
+	top, entries, err := c.Guest.List(ctx, path.Join(remote, filepath.ToSlash(below)), maxDepth)
 	if err != nil {
 		return nil, err
 	}

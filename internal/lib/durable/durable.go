@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
 
@@ -58,6 +59,9 @@ func Move(from, to string) error {
 
 // SyncDir syncs the entries of a directory.
 func SyncDir(path string) error {
+	if runtime.GOOS == "windows" { // it cannot sync a directory
+		return nil
+	}
 	d, err := os.Open(path) //nolint:gosec // callers name directories of their own
 	if err != nil {
 		return err

@@ -230,21 +230,13 @@ func (s *session) resize(ctx context.Context, pid uint32) {
 	if s.tty == nil {
 		return
 	}
-	changed := make(chan os.Signal, 1)
-	signal.Notify(changed, syscall.SIGWINCH)
-	defer signal.Stop(changed)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-			_, _ = s.guest.process.Update(ctx, &process.UpdateRequest{Process: s.selector(pid), Pty: &process.PTY{Size: windowSize(s.tty)}})
-		}
-	}
+	onResize(ctx, func() {
+		_, _ = s.guest.process.Update(ctx, &process.UpdateRequest{Process: s.selector(pid), Pty: &process.PTY{Size: windowSize(s.tty)}})
+	})
 }
 
 func windowSize(tty *os.File) *process.PTY_Size {
-	w, h, err := term.GetSize(int(tty.Fd()))
+	w, h, err := term.GetSize(int(screenOf(tty).Fd()))
 	if err != nil || w < 1 || h < 1 {
 		w, h = 80, 24
 	}
