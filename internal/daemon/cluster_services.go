@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/acme"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1/clusterv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
@@ -33,6 +34,9 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	serve(path, h, types.RoleProxy)
 	path, h = clusterv1connect.NewMemberServiceHandler(ctl.Membership)
 	serve(path, h, types.RoleNode, types.RoleProxy)
+	if d.cfg.ACME {
+		serve("GET "+acme.Path, acme.FromStore(s.store.Documents(acme.DocumentKind)), types.RoleProxy)
+	}
 	path, h = clusterv1connect.NewJoinServiceHandler(ctl.Membership)
 	joins.Handle(path, discovery.WithTLSState(h))
 	joins.Handle(clusterv1connect.NewServerServiceHandler(ctl.Servers))

@@ -36,6 +36,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/daemonlog"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/acme"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
@@ -79,7 +80,7 @@ func (r Roles) Check(cfg *config.Config) error {
 	switch {
 	case joined && len(cfg.Proxies) > 0:
 		return errdefs.Invalidf("proxies %q: this setting applies only to a server, and this host is a %s; move it to the server", cfg.Proxies, role)
-	case joined && cfg.NeedsOwnCertificate() && role == types.RoleProxy:
+	case joined && cfg.NeedsOwnCertificate() && !cfg.ACME && role == types.RoleProxy:
 		return errdefs.Invalidf("proxy-addr %q is reachable from other hosts without TLS: set tls-cert and tls-key (run `cloister cert --domain %s` "+
 			"on the server to create them), or set insecure-listen if a reverse proxy terminates TLS", cfg.ProxyAddr, socket.Hostname(cfg.Domain))
 	case cfg.ServerOnly && (joined || r.Node):
@@ -127,7 +128,9 @@ type daemon struct {
 	dnsServer *dns.Server
 	// localCert is the certificate from the local CA. Only a process with a server has one.
 	localCert *localCertificate
-	endpoints []*endpoint
+	// publicCert is nil unless acme is set.
+	publicCert *acme.Mirror
+	endpoints  []*endpoint
 	// admin handles API requests on the Unix socket, and traffic handles sandbox traffic on it.
 	admin, traffic http.Handler
 	// closers release resources, in reverse order.
@@ -213,6 +216,7 @@ func (d *daemon) build(ctx context.Context) error {
 		{true, d.buildPool},
 		{d.roles.Node, d.buildNode},
 		{d.roles.Proxy, d.buildProxy},
+		{d.cfg.ACME && (d.roles.Server || d.roles.Proxy), d.buildPublicCertificate},
 		{true, d.buildDNS},
 		{true, d.buildEndpoints},
 	} {
@@ -284,6 +288,9 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 	}
 	if d.dnsServer != nil {
 		loops.Go(func() error { return d.dnsServer.Serve(ctx) })
+	}
+	if d.publicCert != nil {
+		loops.Go(func() error { d.publicCert.Run(ctx); return nil })
 	}
 	if d.pool != nil {
 		loops.Go(func() error { d.pool.Run(ctx); return nil })

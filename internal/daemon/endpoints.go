@@ -28,6 +28,9 @@ import (
 // apiConnections limits concurrent API connections, so that unauthenticated clients cannot exhaust the process's file descriptors.
 const apiConnections = 8192
 
+// monitoringConnections does the same for metrics and probes.
+const monitoringConnections = 1024
+
 // buildEndpoints opens every listener and attaches its handler. A member serves the API only on its Unix socket.
 func (d *daemon) buildEndpoints(ctx context.Context) error {
 	met, err := d.security(ctx)
@@ -56,18 +59,34 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 			d.admin, d.traffic = asAdmin(d.node.localAPI), http.HandlerFunc(d.node.localAPI.ServeTraffic)
 		}
 	}
-	if d.cfg.DebugAddr != "" {
-		l, err := listenTCP(ctx, "debug-addr", d.cfg.DebugAddr)
-		if err != nil {
-			return err
-		}
-		d.addEndpoint(newEndpoint("debug-addr", l, d.withHealth(telemetry.DebugHandler(prometheus.GathererFunc(d.gather)))))
+	if err := d.openMonitoring(ctx); err != nil {
+		return err
 	}
 	l, err := datadir.Listen(ctx, d.path("cloister.sock"))
 	if err != nil {
 		return err
 	}
 	d.addEndpoint(newEndpoint("socket", l, d.socketHandler()))
+	return nil
+}
+
+// openMonitoring opens debug-addr and metrics-addr.
+func (d *daemon) openMonitoring(ctx context.Context) error {
+	metrics := http.NewServeMux()
+	metrics.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(d.gather)))
+	for _, e := range []struct {
+		setting, addr string
+		handler       http.Handler
+	}{{"debug-addr", d.cfg.DebugAddr, telemetry.DebugHandler(prometheus.GathererFunc(d.gather))}, {"metrics-addr", d.cfg.MetricsAddr, metrics}} {
+		if e.addr == "" {
+			continue
+		}
+		l, err := listenTCP(ctx, e.setting, e.addr)
+		if err != nil {
+			return err
+		}
+		d.addEndpoint(newEndpoint(e.setting, socket.Limit(l, monitoringConnections), d.withHealth(e.handler)))
+	}
 	return nil
 }
 

@@ -19,7 +19,11 @@ func (d *daemon) buildDNS(ctx context.Context) error {
 	if d.proxy == nil || d.cfg.Domain == "" {
 		return errdefs.Invalidf("dns-addr %q: the DNS server requires a domain and a proxy on this host: set domain, or remove dns-addr", d.cfg.DNSAddr)
 	}
-	s, err := dns.Listen(ctx, d.cfg.DNSAddr, dns.Config{Domain: socket.Hostname(d.cfg.Domain), Find: d.resolveName})
+	cfg := dns.Config{Domain: socket.Hostname(d.cfg.Domain), Find: d.resolveName}
+	if d.publicCert != nil {
+		cfg.TXT = d.publicCert.TXT
+	}
+	s, err := dns.Listen(ctx, d.cfg.DNSAddr, cfg)
 	if err != nil {
 		return fmt.Errorf("%w; choose another address with --dns-addr, or run `cloister doctor` to find the process that uses it", err)
 	}

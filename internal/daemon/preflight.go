@@ -67,7 +67,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 
 // portsOf returns the listen addresses of the data directory's role, by setting. A host that has not joined is treated as a server.
 func portsOf(cfg *config.Config) map[string]string {
-	ports := map[string]string{"debug-addr": cfg.DebugAddr, "dns-addr": cfg.DNSAddr}
+	ports := map[string]string{"debug-addr": cfg.DebugAddr, "metrics-addr": cfg.MetricsAddr, "dns-addr": cfg.DNSAddr}
 	if discovery.WasLaunched(cfg.DataDir) {
 		ports["member-addr"] = cfg.MemberAddr
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/acme"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
@@ -42,6 +43,8 @@ type serverRole struct {
 	metrics *prometheus.Registry
 	// keys admits hosts that have the launch token. It is nil unless this server was launched.
 	keys *discovery.Keys
+	// issuer is nil unless acme is set.
+	issuer *acme.Issuer
 }
 
 // planeConfig has what differs between the control plane of a single server and that of a leader.
@@ -116,10 +119,15 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 	s.Servers = servers.New(servers.Config{
 		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: d.grow, Leader: plane.leader,
 	})
-	s.metrics.MustRegister(s.Servers.Collector())
+	s.metrics.MustRegister(s.Servers.Collector(), s.Nodes.Collector())
 	s.expiry, s.logs = newExpiryLoop(d.cfg, s.Server, d.log, s.metrics), newClusterLogs(s)
 	if s.backups, err = s.newBackups(ctx); err != nil {
 		return nil, err
+	}
+	if d.cfg.ACME {
+		if s.issuer, err = acme.NewIssuer(d.cfg, s.store.Documents(acme.DocumentKind), d.log); err != nil {
+			return nil, err
+		}
 	}
 	s.Logs, s.Backups = s.logs, s.backups
 	return s, s.buildHub(ctx)
@@ -218,6 +226,9 @@ func (s *serverRole) start(ctx context.Context, loops *errgroup.Group) {
 	loops.Go(func() error { return s.Run(ctx) })
 	for _, run := range []func(context.Context){s.backups.Run, s.expiry.run, s.Servers.Run} {
 		loops.Go(func() error { run(ctx); return nil })
+	}
+	if s.issuer != nil {
+		loops.Go(func() error { s.issuer.Run(ctx); return nil })
 	}
 	s.cluster.start(ctx, loops)
 }

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"syscall"
 
+	"github.com/cloister-dev/cloister/internal/daemon/acme"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/proxy"
+	"github.com/cloister-dev/cloister/internal/rpc/link"
 )
 
 // security is the TLS policy of the API and proxy listeners.
@@ -21,7 +24,7 @@ type security struct {
 	plain func(net.Conn) bool
 }
 
-// security returns the TLS policy for the settings. With tls-cert, all connections use TLS. With the local CA's certificate, plain HTTP is
+// security returns the TLS policy for the settings. With tls-cert, all connections use TLS. With any other certificate, plain HTTP is
 // allowed on loopback, or everywhere if insecure-listen is set.
 func (d *daemon) security(ctx context.Context) (security, error) {
 	if d.roles.Server {
@@ -39,14 +42,38 @@ func (d *daemon) security(ctx context.Context) (security, error) {
 		}
 		return security{tls: cert.TLSConfig()}, nil
 	}
-	if d.localCert == nil {
+	var config *tls.Config
+	if d.localCert != nil {
+		config = d.localCert.config()
+	}
+	if d.publicCert != nil {
+		config = d.publicCert.TLSConfig(config)
+	}
+	if config == nil {
 		return security{}, nil
 	}
 	plain := isLoopbackConn
 	if d.cfg.InsecureListen {
 		plain = func(net.Conn) bool { return true }
 	}
-	return security{tls: d.localCert.config(), plain: plain}, nil
+	return security{tls: config, plain: plain}, nil
+}
+
+// buildPublicCertificate prepares this host's copy of the certificate that the leader obtains with ACME.
+func (d *daemon) buildPublicCertificate(context.Context) (err error) {
+	var source acme.Source
+	switch {
+	case d.server != nil:
+		source = acme.FromStore(d.server.store.Documents(acme.DocumentKind))
+	case d.group != nil:
+		source = acme.FromStore(d.group.peer.Local.Documents(acme.DocumentKind))
+		_, err = acme.NewIssuer(d.cfg, nil, d.log) // invalid settings must not wait for a failover
+	default:
+		source = acme.FromLeader(d.member.link.HTTPClient(), link.BaseURL)
+	}
+	d.publicCert = acme.NewMirror(source, d.path(localCADir, "acme.json"), d.log)
+	d.metrics.MustRegister(d.publicCert.Collector())
+	return errors.Join(err, os.MkdirAll(d.path(localCADir), 0o700))
 }
 
 // isLoopbackConn reports whether a connection arrived on loopback.

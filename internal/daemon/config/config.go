@@ -31,6 +31,7 @@ type Config struct {
 	APIAddr        string `name:"api-addr" group:"Listening" help:"listen address of the E2B and /v1 APIs"`
 	ProxyAddr      string `name:"proxy-addr" help:"listen address of the proxy for sandbox traffic; empty to use only proxies on other hosts (cloister server only)"`
 	DebugAddr      string `name:"debug-addr" help:"loopback listen address for pprof and unauthenticated metrics; empty disables it"`
+	MetricsAddr    string `name:"metrics-addr" help:"listen address for /metrics, /healthz and /readyz, without TLS or authentication; empty disables it"`
 	VMSSHAddr      string `name:"vm-ssh-addr" help:"listen address of the SSH gateway, such as :3022, which gives ssh, scp and sftp access to VMs with a VM credential; empty disables it (roles with a server only)"`
 	Domain         string `name:"domain" help:"domain for sandbox hostnames, which have the form PORT-ID.DOMAIN; may include a port; empty accepts any domain"`
 	DNSAddr        string `name:"dns-addr" help:"listen address of the built-in DNS server (UDP and TCP), which resolves the names under domain; empty disables it (roles with a proxy only)"`
@@ -43,6 +44,15 @@ type Config struct {
 	InsecureListen bool   `name:"insecure-listen" help:"allow plain HTTP on non-loopback addresses, for use behind a reverse proxy that terminates TLS"`
 
 	TrustedProxies []string `name:"trusted-proxies" help:"addresses or CIDR ranges of your reverse proxies and load balancers; their X-Forwarded-For header gives the client address for rate limits, sessions, the audit log and sandboxes"`
+
+	ACME          bool     `name:"acme" group:"Public certificate" help:"obtain and renew a certificate for *.DOMAIN from acme-directory, and accept that CA's terms; set it on all servers and proxies"`
+	ACMEEmail     string   `name:"acme-email" help:"contact address for the account at the CA"`
+	ACMEDirectory string   `name:"acme-directory" help:"directory URL of the ACME CA"`
+	ACMECAFile    string   `name:"acme-ca-file" help:"PEM file with the CAs that verify acme-directory; default: those of the host"`
+	ACMEDNSServer string   `name:"acme-dns-server" help:"HOST:PORT of a DNS server that receives the challenge as an RFC 2136 update; without it and acme-hook, dns-addr serves the challenge"`
+	ACMEDNSKey    string   `name:"acme-dns-key" secret:"true" help:"TSIG key for acme-dns-server, as ALGORITHM:NAME:SECRET"`
+	ACMEHook      string   `name:"acme-hook" help:"program that creates and deletes the challenge's TXT record; its arguments are present or cleanup, the name and the value"`
+	ACMEResolvers []string `name:"acme-resolvers" help:"HOST:PORT of the DNS servers that find the zone and confirm the record, with acme-dns-server or acme-hook; default: the host's and public ones"`
 
 	ClusterAddr       string        `name:"cluster-addr" group:"Cluster" help:"listen address of the server for members and joining hosts, secured by mutual TLS with the cluster CA; cloister up opens it after a join token is created"`
 	ClusterAdvertise  string        `name:"cluster-advertise" help:"HOST:PORT at which other hosts reach cluster-addr; default: this host's address on the default route"`
@@ -190,6 +200,7 @@ func Default() *Config {
 		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast", IsolatePaths: "auto",
 		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: 24 * time.Hour, CertificateGrace: 7 * 24 * time.Hour, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
 		StoragePlugins: "/usr/lib/cloister/storage",
+		ACMEDirectory:  letsEncrypt,
 		KernelDir:      "/",
 		StorageSecrets: "/etc/cloister/storage",
 		S3Addressing:   "auto",

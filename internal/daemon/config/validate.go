@@ -16,7 +16,7 @@ import (
 // validate returns all errors, each with the setting, its value and the remedy.
 func (c *Config) validate() error {
 	_, err := c.SchedulerPolicy()
-	return errors.Join(c.validateListening(), c.validateSizes(), c.validateNetwork(), c.validateOperation(), c.validateAudit(), c.validateSignOn(), c.validateCluster(), c.validateBucket(), c.validateBackup(), c.validateStorage(), err)
+	return errors.Join(c.validateListening(), c.validateSizes(), c.validateNetwork(), c.validateOperation(), c.validateAudit(), c.validateSignOn(), c.validateCluster(), c.validateBucket(), c.validateBackup(), c.validateStorage(), c.validateACME(), err)
 }
 
 func (c *Config) validateListening() error {
@@ -26,6 +26,9 @@ func (c *Config) validateListening() error {
 	}
 	if _, port, err := net.SplitHostPort(c.DNSAddr); c.DNSAddr != "" && (err != nil || !isPort(port, 1)) {
 		errs = append(errs, fmt.Errorf("dns-addr %q: expected HOST:PORT, such as 192.0.2.1:53", c.DNSAddr))
+	}
+	if _, port, err := net.SplitHostPort(c.MetricsAddr); c.MetricsAddr != "" && (err != nil || !isPort(port, 1)) {
+		errs = append(errs, fmt.Errorf("metrics-addr %q: expected HOST:PORT or :PORT, such as :3009", c.MetricsAddr))
 	}
 	if c.DebugAddr != "" {
 		errs = append(errs, c.validateAddr("debug-addr", c.DebugAddr))

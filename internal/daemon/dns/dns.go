@@ -24,6 +24,8 @@ type Config struct {
 	Domain string
 	// Find returns the addresses of a name for a client. host is the part before the domain, or "" for the domain itself.
 	Find func(host string, asker netip.Addr) []netip.Addr
+	// TXT returns the TXT record of a name, or "". It may be nil.
+	TXT func(host string) string
 }
 
 // Server is a DNS server. Call Serve to run it.
@@ -90,6 +92,11 @@ func (s *Server) answer(q *dns.Msg, asker netip.Addr) *dns.Msg {
 	}
 	m := new(dns.Msg).SetReply(q)
 	m.Authoritative = true
+	if asked.Qtype == dns.TypeTXT && s.cfg.TXT != nil {
+		if text := s.cfg.TXT(host); text != "" {
+			m.Answer = append(m.Answer, &dns.TXT{Hdr: dns.RR_Header{Name: asked.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{text}})
+		}
+	}
 	for _, a := range s.cfg.Find(host, asker) {
 		head := dns.RR_Header{Name: asked.Name, Class: dns.ClassINET, Ttl: ttl}
 		switch {
