@@ -13,6 +13,7 @@ COMMIT  ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/de
 TOOLS   := $(CURDIR)/bin/tools
 OUT     ?= bin
 ARCHS   ?= amd64 arm64
+IMAGE   ?= docker.io/library/cloister:$(shell sed -n 's/^appVersion: //p' packaging/chart/Chart.yaml)
 GUEST   := internal/guest/binary/bin/cloister-guest-$(GOARCH)
 SENTRY  := internal/engine/gvisor/sentry/bin/cloister-sentry-$(GOARCH).gz
 LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMIT)
@@ -65,8 +66,19 @@ sentry: ## build the gVisor sentry, which bin/cloister embeds
 console: ## build the web console if its sources have changed; bin/cloister embeds it
 	@web/build
 
-package: $(TOOLS)/nfpm ## build a .deb, an .rpm and a tarball for each of ARCHS, in bin/packages
+package: $(TOOLS)/nfpm ## build a .deb, an .rpm, a tarball and the CLI for macOS and Windows, for each of ARCHS, in bin/packages
 	packaging/build $(ARCHS)
+
+.PHONY: cli image chart-tools kubernetes-tools
+cli: # for a GOOS other than Linux, where the binary has only the client commands
+	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/ ./cmd/cloister
+
+image: ## build the container image IMAGE for ARCHS, as the OCI archive bin/cloister-image.tar
+	for arch in $(ARCHS); do GOARCH=$$arch $(MAKE) --no-print-directory build OUT=bin/image/$$arch || exit; done
+	$(GO) run ./packaging/image bin/cloister-image.tar $(IMAGE) $(foreach arch,$(ARCHS),$(arch)=bin/image/$(arch)/cloister)
+
+chart-tools kubernetes-tools:
+	@$(SUDO) test/script/install-tools $(@:-tools=)
 
 gen: $(TOOLS)/buf ## regenerate internal/rpc/gen from proto/
 	PATH=$(TOOLS):$$PATH buf generate
@@ -75,7 +87,7 @@ gen: $(TOOLS)/buf ## regenerate internal/rpc/gen from proto/
 lint: $(TOOLS)/golangci-lint gen-check ## run the linters and check that generated code is current
 	$(TOOLS)/golangci-lint run --allow-parallel-runners ./...
 	@$(MAKE) --no-print-directory console-check
-	shellcheck internal/cli/bench/work.sh test/harness/*.sh test/script/* .ci/run web/build packaging/build packaging/up packaging/deb/p* packaging/rpm/*
+	shellcheck internal/cli/bench/work.sh test/harness/*.sh test/kubernetes/testdata/*.sh test/script/* .ci/run web/build packaging/build packaging/up packaging/deb/p* packaging/rpm/*
 
 .PHONY: console-check
 console-check: console

@@ -19,6 +19,7 @@ contents:
   - {src: packaging/cloister.service, dst: /usr/lib/systemd/system/cloister.service, file_info: {mode: 0644}}
   - {src: "${PAGES}/cloister.yaml", dst: /etc/cloister.yaml, type: config|noreplace, expand: true, file_info: {mode: 0640}}
   - {src: "${PAGES}/env.example", dst: /usr/share/doc/cloister/env.example, expand: true, file_info: {mode: 0644}}
+  - {src: packaging/chart/monitoring/*, dst: /usr/share/cloister/monitoring/, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/cloister/copyright, file_info: {mode: 0644}}
   - {src: "${PAGES}/completion/cloister", dst: /usr/share/bash-completion/completions/cloister, expand: true, file_info: {mode: 0644}}
   - {src: "${PAGES}/completion/cloister.fish", dst: /usr/share/fish/vendor_completions.d/cloister.fish, expand: true, file_info: {mode: 0644}}

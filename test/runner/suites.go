@@ -51,7 +51,7 @@ const emulationWeight = 2
 
 // suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
 func suites() []suite {
-	return slices.Concat(defaultSuites(), slowSuites(), classSuites(), fullSuites(), templateSuites())
+	return slices.Concat(defaultSuites(), slowSuites(), productionSuites(), classSuites(), fullSuites(), templateSuites())
 }
 
 func defaultSuites() []suite {
@@ -118,6 +118,20 @@ func classSuites() []suite {
 			tests: []string{"TestSavedImageSurvivesFailover", "TestVMOnAReleasedNode"},
 		},
 		{name: "class", tier: tierFull, packages: []string{"test/console"}, tests: []string{"TestClass"}, weight: 2 * emulationWeight, timeout: 30 * time.Minute},
+	}
+}
+
+func productionSuites() []suite {
+	return []suite{
+		{
+			name: "chart", tier: tierSlow, packages: []string{"test/kubernetes"}, timeout: 5 * time.Minute, prepare: []string{"chart-tools"},
+			inputs: []string{"packaging/chart", "test/kubernetes", "docs/reference/events-metrics.md", "docs/reference/config.md", "internal/cli/version.go"},
+		},
+		{
+			name: "kubernetes", tier: tierFull, packages: []string{"test/kubernetes"}, tests: []string{"TestKubernetes"}, weight: 2 * emulationWeight,
+			timeout: 40 * time.Minute, prepare: []string{"kubernetes-tools"},
+		},
+		{name: "acme", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestPublicCertificate"}, weight: 2, timeout: 10 * time.Minute},
 	}
 }
 

@@ -19,6 +19,6 @@ func Commands(a *command.App) []*cobra.Command {
 	c := commands{a}
 	return []*cobra.Command{
 		c.upCommand(), c.serverCommand(), c.runCommand(), c.joinCommand(), c.launchCommand(), c.resumeCommand(),
-		c.downCommand(), c.leaveCommand(), c.envCommand(), c.connectCommand(), c.forgetCommand(),
+		c.downCommand(), c.leaveCommand(), c.envCommand(), c.connectCommand(), c.forgetCommand(), c.podCommand(),
 	}
 }

@@ -114,6 +114,9 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 					e.Message = err.Error()
 				}
 			}
+			if s.quiet {
+				e.Ready = nil
+			}
 			notify(e)
 		},
 		Reload: func() (*config.Config, error) { return s.at.Load(s.start, dc.Environ) },

@@ -131,8 +131,8 @@ func (r *TokenRequest) check() (uses int, err error) {
 		return 0, errdefs.Invalidf("role %.40q: must be node, proxy or server", r.Role)
 	case r.Role == types.RoleServer && uses != 1:
 		return 0, errdefs.Invalidf("uses %d: a server token grants all secrets of the cluster, so it admits one host; create one token for each server", uses)
-	case r.Replace && r.Role != types.RoleNode:
-		return 0, errdefs.Invalidf("replace applies only to nodes, not to a %s", r.Role)
+	case r.Replace && r.Role == types.RoleProxy:
+		return 0, errdefs.Invalidf("replace applies only to nodes and servers, not to a %s", r.Role)
 	case r.TTL < MinTokenTTL || r.TTL > MaxTokenTTL:
 		return 0, errdefs.Invalidf("ttl %s: must be %s to %s", r.TTL, MinTokenTTL, MaxTokenTTL)
 	case uses < 0 || uses > store.MaxTokenUses:

@@ -111,7 +111,7 @@ func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admi
 	if err := ProbeStorePort(ctx, joiner.StoreAddress); err != nil {
 		return joiner, errdefs.Invalidf("server %s cannot reach this host's store port: %v", m.cfg.Self().Name, err)
 	}
-	all, err := m.vacate(ctx, &joiner, token.ByLaunchToken, all)
+	all, err := m.vacate(ctx, &joiner, token, all)
 	if err != nil {
 		return joiner, err
 	}
@@ -136,16 +136,18 @@ func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admi
 }
 
 // vacate checks that no server or node has the joiner's name, address or launch ID, and returns the remaining servers. A launched host
-// replaces the dead server or node that had its launch ID. It requires admitting.
-func (m *Manager) vacate(ctx context.Context, joiner *types.Server, launched bool, all []Status) ([]Status, error) {
+// replaces the dead server or node that had its launch ID. A token with Replace does so by name. It requires admitting.
+func (m *Manager) vacate(ctx context.Context, joiner *types.Server, token store.Token, all []Status) ([]Status, error) {
 	rest := make([]Status, 0, len(all))
 	for i := range all {
 		old := &all[i]
-		switch same := launched && old.LaunchID == joiner.LaunchID; {
+		switch same := token.ByLaunchToken && old.LaunchID == joiner.LaunchID || token.Replace && old.Name == joiner.Name; {
 		case same && old.State == StateUnreachable && time.Since(m.cfg.Cluster.Started) > heartbeatTimeout:
 			if err := m.replace(ctx, all, old, joiner); err != nil {
 				return nil, err
 			}
+		case same && token.Replace:
+			return nil, errdefs.Unavailablef("server %s still responds: choose another name with --node-name, or stop that server", old.Name)
 		case same:
 			return nil, errdefs.Unavailablef("server %s was launched with ID %d and still responds: launch this host with another --id, or stop that server", old.Name, old.LaunchID)
 		case old.Name == joiner.Name || old.StoreAddress == joiner.StoreAddress:
@@ -169,7 +171,7 @@ func (m *Manager) replace(ctx context.Context, all []Status, old *Status, joiner
 		old.Node = "" // only the server's state was lost
 	}
 	if err := m.remove(ctx, all, old, false); err != nil {
-		return fmt.Errorf("replace server %s, which had launch ID %d: %w; `cloister server rm --force %[1]s` on another server abandons its data", old.Name, old.LaunchID, err)
+		return fmt.Errorf("replace server %s: %w; `cloister server rm --force %[1]s` on another server abandons its data", old.Name, err)
 	}
 	return nil
 }

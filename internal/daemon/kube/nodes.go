@@ -1,0 +1,123 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+)
+
+// `kubectl drain` ignores the pods of a DaemonSet. Each node therefore has a guard: an ordinary pod that does not exit when it is evicted.
+// Its eviction starts the node's drain, and the controller deletes it when the drain has ended.
+
+// cordonReason marks the cordons that the controller may undo.
+const cordonReason = "cordoned in Kubernetes"
+
+// action is the controller's next step for a node.
+type action string
+
+const (
+	noAction    action = ""
+	cordon      action = "cordon"
+	uncordon    action = "uncordon"
+	drain       action = "drain"
+	createGuard action = "create guard"
+	deleteGuard action = "delete guard"
+)
+
+// nextAction decides on a node. guard is nil if the node has none.
+func nextAction(n *client.Node, unschedulable bool, guard *object) action {
+	evicted := guard != nil && guard.Metadata.DeletionTimestamp != ""
+	switch {
+	case unschedulable && !n.Cordoned:
+		return cordon
+	case !unschedulable && n.Cordoned && n.CordonReason == cordonReason:
+		return uncordon
+	case guard == nil && !unschedulable && n.State != "down":
+		return createGuard
+	case evicted && (!unschedulable || n.State == "down"), guard != nil && !evicted && guard.Status.Phase == "Failed":
+		return deleteGuard
+	case evicted && n.Drain == nil:
+		return drain
+	case evicted && !n.Drain.DoneAt.IsZero():
+		return deleteGuard
+	}
+	return noAction
+}
+
+func (c *Controller) syncNodes(ctx context.Context) error {
+	nodes, err := c.Cluster.ListNodes(ctx)
+	guards, guardsErr := c.pods(ctx, "guard") // first, because a drain cordons before it evicts
+	cordoned, cordonedErr := c.Kubernetes.list(ctx, "/api/v1/nodes?fieldSelector=spec.unschedulable%3Dtrue")
+	if err = errors.Join(err, guardsErr, cordonedErr); err != nil {
+		return err
+	}
+	guardOf := map[string]*object{}
+	for i := range guards {
+		guardOf[guards[i].Spec.NodeName] = &guards[i]
+	}
+	for _, n := range nodes {
+		if n.Labels[releaseLabel] == c.Release {
+			unschedulable := slices.ContainsFunc(cordoned, func(o object) bool { return o.Metadata.Name == n.Name })
+			err = errors.Join(err, c.apply(ctx, nextAction(&n, unschedulable, guardOf[n.Name]), &n, guardOf[n.Name]))
+			delete(guardOf, n.Name)
+		}
+	}
+	for _, guard := range guardOf { // their nodes were removed
+		err = errors.Join(err, c.apply(ctx, deleteGuard, nil, guard))
+	}
+	return err
+}
+
+func (c *Controller) apply(ctx context.Context, a action, n *client.Node, guard *object) (err error) {
+	switch a {
+	case noAction:
+	case cordon:
+		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(true), Reason: cordonReason})
+	case uncordon:
+		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(false)})
+	case drain:
+		_, err = c.Cluster.DrainNode(ctx, n.ID, client.DrainNodeRequest{Reason: n.CordonReason})
+	case createGuard:
+		err = c.createGuard(ctx, n)
+	case deleteGuard:
+		err = c.Kubernetes.call(ctx, http.MethodDelete, c.Kubernetes.path("pods/"+guard.Metadata.Name+"?gracePeriodSeconds=0"), nil, nil)
+	}
+	return err
+}
+
+// createGuard creates a pod from the chart's PodTemplate. That owns it, because `kubectl drain` rejects pods without a controller.
+func (c *Controller) createGuard(ctx context.Context, n *client.Node) error {
+	var from struct {
+		Metadata struct{ Name, UID string }
+		Template struct{ Metadata, Spec map[string]any }
+	}
+	from.Template.Metadata, from.Template.Spec = map[string]any{}, map[string]any{}
+	if err := c.Kubernetes.call(ctx, http.MethodGet, c.Kubernetes.path("podtemplates/"+c.Release+"-guard"), nil, &from); err != nil {
+		return err
+	}
+	pod := from.Template
+	pod.Spec["nodeName"], pod.Metadata["name"] = n.Name, from.Metadata.Name+"-"+n.ID
+	pod.Metadata["ownerReferences"] = []map[string]any{{"apiVersion": "v1", "kind": "PodTemplate", "name": from.Metadata.Name, "uid": from.Metadata.UID, "controller": true}}
+	return c.Kubernetes.call(ctx, http.MethodPost, c.Kubernetes.path("pods"), map[string]any{"metadata": pod.Metadata, "spec": pod.Spec}, nil)
+}
+
+// guardPatience is how long an evicted guard waits without a server, as after an uninstall.
+const guardPatience = time.Minute
+
+// Guard is the process of a guard pod. After ctx is done, it blocks for as long as a server accepts connections.
+func Guard(ctx context.Context, server string) {
+	<-ctx.Done()
+	ctx = context.WithoutCancel(ctx)
+	for seen := time.Now(); time.Since(seen) < guardPatience; retry.Wait(ctx, syncInterval) {
+		if conn, err := (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, "tcp", server); err == nil {
+			seen = time.Now()
+			_ = conn.Close() // nothing was sent
+		}
+	}
+}
