@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -36,7 +37,7 @@ func (h *vmAccessHandler) createCredential(w http.ResponseWriter, r *http.Reques
 		return err
 	}
 	httpio.SetCreated(r, c.Name)
-	link := strings.TrimSuffix(h.sandboxes.About().APIURL, "/") + "/console/shared-vm#" + secret // browsers do not send the fragment
+	link := strings.TrimSuffix(cmp.Or(h.sandboxes.About().BrowserURL, h.sandboxes.About().APIURL), "/") + "/console/shared-vm#" + secret // browsers do not send the fragment
 	return httpio.JSON(w, http.StatusCreated, client.CreatedVMCredential{VMCredential: credentialToWire(c), Secret: secret, SSHAddress: h.vms.SSHAddress(), Link: link})
 }
 

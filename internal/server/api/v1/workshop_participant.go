@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"cmp"
 	"io"
 	"net/http"
 	"strings"
@@ -85,5 +86,5 @@ func (h *workshopHandler) invitationToWire(id string, one *workshop.Invited) cli
 
 // linkTo returns the join link for a token. The token is in the fragment, which browsers do not send to servers.
 func (h *workshopHandler) linkTo(id, token string) string {
-	return strings.TrimSuffix(h.sandboxes.About().APIURL, "/") + "/console/workshop#" + id + ":" + token
+	return strings.TrimSuffix(cmp.Or(h.sandboxes.About().BrowserURL, h.sandboxes.About().APIURL), "/") + "/console/workshop#" + id + ":" + token
 }
