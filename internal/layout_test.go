@@ -74,6 +74,19 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// The CLI for macOS and Windows must not depend on Linux system calls.
+func TestClientCommandsArePortable(t *testing.T) {
+	out, err := exec.Command("env", "GOOS=windows", "go", "list", "-deps", "-f", "{{.ImportPath}} {{.Imports}}", "../cmd/cloister").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	for line := range strings.Lines(string(out)) {
+		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "golang.org/x/sys/unix") {
+			t.Errorf("the CLI for Windows depends on %s, which imports x/sys/unix", name)
+		}
+	}
+}
+
 func TestPackageComments(t *testing.T) {
 	for _, p := range listPackages(t) {
 		if p.Doc == "" && len(p.GoFiles) > 0 && !strings.Contains(p.ImportPath, "/internal/rpc/gen/") {

@@ -12,10 +12,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/guest/interpreter"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
+
+// interpreterPort is where the E2B SDKs expect the code interpreter.
+const interpreterPort = 49999
 
 // maxCellResponse limits what is read from a sandbox for one cell.
 const maxCellResponse = 128 << 20
@@ -56,7 +58,7 @@ type codeInput struct {
 func (s *session) runCode(ctx context.Context, g *clientconn.Guest, in codeInput, out *result) error {
 	ctx, cancel := withTimeout(ctx, in.Timeout)
 	defer cancel()
-	base, err := s.cn.PortURL(ctx, g.Sandbox.ID, interpreter.Port)
+	base, err := s.cn.PortURL(ctx, g.Sandbox.ID, interpreterPort)
 	if err != nil {
 		return err
 	}

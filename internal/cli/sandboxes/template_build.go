@@ -20,7 +20,6 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
-	"github.com/cloister-dev/cloister/internal/image/services"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -101,10 +100,10 @@ func (tc templateCommands) templateBuild() *cobra.Command {
 // servicesFlag adds --services, which becomes the last step.
 func servicesFlag(c *cobra.Command, steps *[]client.BuildStep) {
 	c.Flags().Func("services", "`mode` for starting enabled services: on, off, or auto for only without a start command (default: auto)", func(mode string) error {
-		if !slices.Contains([]string{services.Auto, services.On, services.Off}, mode) {
+		if !slices.Contains([]string{recipe.ServicesAuto, recipe.ServicesOn, recipe.ServicesOff}, mode) {
 			return errors.New("expected auto, on or off")
 		}
-		*steps = []client.BuildStep{{Type: recipe.Env, Args: []string{services.Variable, mode}}}
+		*steps = []client.BuildStep{{Type: recipe.Env, Args: []string{recipe.ServicesVariable, mode}}}
 		return nil
 	})
 }

@@ -14,16 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
-// Variable is the template variable that selects whether its builds start services.
-const Variable = "CLOISTER_SERVICES"
-
-// The values of Variable. Auto starts services unless the template has a start command.
-const (
-	Auto = "auto"
-	On   = "on"
-	Off  = "off"
-)
-
 const (
 	maxServices = 256
 	maxUnitSize = 64 << 10

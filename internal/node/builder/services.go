@@ -21,17 +21,17 @@ const serviceTimeout = 2 * time.Minute
 
 // findServices selects the services of the final image to start, and logs the others.
 func (r *run) findServices(ctx context.Context, digest string) error {
-	mode, disabled := r.guest.Env[services.Variable], ""
+	mode, disabled := r.guest.Env[recipe.ServicesVariable], ""
 	switch {
 	case mode == "" && !r.spec.tools: // a bare build uses the image as it is
 		return nil
-	case mode == services.On:
-	case mode == services.Off:
-		disabled = services.Variable + " is off"
-	case mode != "" && mode != services.Auto:
-		return errdefs.Invalidf("%s=%.40q: expected auto, on or off", services.Variable, mode)
+	case mode == recipe.ServicesOn:
+	case mode == recipe.ServicesOff:
+		disabled = recipe.ServicesVariable + " is off"
+	case mode != "" && mode != recipe.ServicesAuto:
+		return errdefs.Invalidf("%s=%.40q: expected auto, on or off", recipe.ServicesVariable, mode)
 	case r.spec.start != "":
-		disabled = "the template has a start command; set " + services.Variable + "=on to start services before it"
+		disabled = "the template has a start command; set " + recipe.ServicesVariable + "=on to start services before it"
 	}
 	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
 		for _, s := range services.Find(t) {
@@ -44,7 +44,7 @@ func (r *run) findServices(ctx context.Context, digest string) error {
 		if mode == "" && len(r.services) > 0 { // so that the bare build of a bundle import starts them too
 			env := map[string]string{}
 			maps.Copy(env, r.guest.Env)
-			env[services.Variable], r.guest.Env = services.Auto, env
+			env[recipe.ServicesVariable], r.guest.Env = recipe.ServicesAuto, env
 		}
 		return nil
 	})

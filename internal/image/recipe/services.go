@@ -1,0 +1,11 @@
+package recipe
+
+// ServicesVariable is the template variable that selects whether its builds start services.
+const ServicesVariable = "CLOISTER_SERVICES"
+
+// The values of ServicesVariable. ServicesAuto starts services unless the template has a start command.
+const (
+	ServicesAuto = "auto"
+	ServicesOn   = "on"
+	ServicesOff  = "off"
+)
