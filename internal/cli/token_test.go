@@ -125,7 +125,7 @@ func TestTokenUsage(t *testing.T) {
 	w := newTokenWorld(t)
 	for args, want := range map[string]string{
 		"token create --role king":            "must be node, proxy or server",
-		"token create --role proxy --replace": "replace applies only to nodes, not to a proxy",
+		"token create --role proxy --replace": "replace applies only to nodes and servers, not to a proxy",
 		"token create --ttl 1ns":              "must be 1s to 720h",
 		"token create --ttl 721h":             "ttl 721h0m0s",
 		"token create --uses -1":              "uses -1",
