@@ -28,6 +28,7 @@ func TestNothingIsLostSilently(t *testing.T) {
 		{"Ida Lund\n" + alma, "", "Ida Lund <>, " + alma, "No header"},
 		{"Class 7\nName,Email\nAlma Berg,a@x.org\nAlma Berg,a@x.org", "", alma, "Line 4 repeats line 3"},
 		{"Alma Berg,a@x.org\nBruno Berg,a@x.org", "", alma + ", Bruno Berg <a@x.org>", "column 2 as email"},
+		{"```csv\nName,Email\n---,---\nAlma Berg,a@x.org\n```", "", alma, "Line 5 has no letters or digits"},
 		{"Name\n\xa3ukasz", "", "£ukasz <>", "windows-1252 was assumed"},
 		{"Name\n\xa3ukasz", "windows-1250", "Łukasz <>", "Encoding: windows-1250"},
 		{string(workbook), "", "Alma Berg <family@example.org>, Łukasz Berg <family@example.org>", "Sheets ignored: Noten"},

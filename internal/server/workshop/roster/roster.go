@@ -50,6 +50,13 @@ func table(raw []byte, encoding string, report *Report) (*layout, []row, error) 
 	if err != nil {
 		return nil, nil, err
 	}
+	rows = slices.DeleteFunc(rows, func(r row) bool {
+		decoration := strings.Trim(strings.Join(r.cells, ""), "`~-=_*: ") == "" // as in Markdown
+		if decoration {
+			report.addf("Line %d has no letters or digits and was skipped", r.line)
+		}
+		return decoration
+	})
 	if len(rows) == 0 {
 		return nil, nil, errors.New("the list is empty")
 	}
