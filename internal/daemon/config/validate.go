@@ -24,12 +24,7 @@ func (c *Config) validateListening() error {
 	if c.ProxyAddr != "" {
 		errs = append(errs, c.validateAddr("proxy-addr", c.ProxyAddr))
 	}
-	if _, port, err := net.SplitHostPort(c.DNSAddr); c.DNSAddr != "" && (err != nil || !isPort(port, 1)) {
-		errs = append(errs, fmt.Errorf("dns-addr %q: expected HOST:PORT, such as 192.0.2.1:53", c.DNSAddr))
-	}
-	if _, port, err := net.SplitHostPort(c.MetricsAddr); c.MetricsAddr != "" && (err != nil || !isPort(port, 1)) {
-		errs = append(errs, fmt.Errorf("metrics-addr %q: expected HOST:PORT or :PORT, such as :3009", c.MetricsAddr))
-	}
+	errs = append(errs, validateOptionalAddr("dns-addr", c.DNSAddr, "192.0.2.1:53"), validateOptionalAddr("metrics-addr", c.MetricsAddr, "192.0.2.1:3009"))
 	if c.DebugAddr != "" {
 		errs = append(errs, c.validateAddr("debug-addr", c.DebugAddr))
 	}
@@ -53,6 +48,13 @@ func (c *Config) validateListening() error {
 		errs = append(errs, fmt.Errorf("domain %q: expected a host name such as sandbox.example.org", c.Domain))
 	}
 	return errors.Join(errs...)
+}
+
+func validateOptionalAddr(name, addr, example string) error {
+	if _, port, err := net.SplitHostPort(addr); addr != "" && (err != nil || !isPort(port, 1)) {
+		return fmt.Errorf("%s %q: expected HOST:PORT, such as %s", name, addr, example)
+	}
+	return nil
 }
 
 // validateAddr checks a listen address. A non-loopback address needs TLS, and debug-addr must be on loopback.
