@@ -44,6 +44,7 @@ type Config struct {
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
 type Manager struct {
+	blocked   blocklist
 	cluster   *cluster.Cluster
 	templates *templates.Manager
 	presence  *liveness.Tracker

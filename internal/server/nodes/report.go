@@ -34,6 +34,11 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	if err := ns.members.CheckNode(ctx, req.GetNodeId()); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
+	ns.blocked.mu.RLock()
+	defer ns.blocked.mu.RUnlock()
+	if ns.blocked.ids[types.NodeID(req.GetNodeId())] {
+		return nil, wire.ToConnectError(errdefs.Deniedf("the server of node %s was removed from the cluster", req.GetNodeId()))
+	}
 	n, err := nodeFromWire(req)
 	if err != nil {
 		return nil, wire.ToConnectError(err)

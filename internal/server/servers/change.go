@@ -65,6 +65,9 @@ func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force 
 	if err := m.removeNode(ctx, gone.Node, force, gone.State == StateUnreachable); err != nil {
 		return fmt.Errorf("remove server %s: %w", gone.Name, err)
 	}
+	// The request may have come through that server, which exits as soon as etcd has removed it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healthWait+time.Minute)
+	defer cancel()
 	err := m.cfg.Store.RemoveServer(ctx, gone.Server)
 	for end := time.Now().Add(healthWait); errors.Is(err, errdefs.ErrUnavailable) && time.Now().Before(end) && retry.Wait(ctx, heartbeatInterval); {
 		err = m.cfg.Store.RemoveServer(ctx, gone.Server)
@@ -76,6 +79,7 @@ func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force 
 	delete(m.reports, gone.ID)
 	m.mu.Unlock()
 	m.emit(ctx, "server_removed", &gone.Server, "removed")
+	m.cfg.Nodes.SetBlocked(gone.Node, true)
 	return m.removeNode(ctx, gone.Node, true, true) // a running node has registered again in the meantime
 }
 
