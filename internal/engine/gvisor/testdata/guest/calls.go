@@ -90,16 +90,8 @@ func useFuse() error {
 	}
 	defer syscall.Unmount("/mnt/fuse", syscall.MNT_DETACH)
 	go serveFuse(int(dev.Fd()))
-	var fd int
-	err = uninterrupted(func() error { fd, err = syscall.Open("/mnt/fuse/file", syscall.O_RDONLY, 0); return err })
-	if err != nil {
-		return fmt.Errorf("open: %w", err)
-	}
-	if err := uninterrupted(func() error { return syscall.Fsync(fd) }); err != nil {
-		return fmt.Errorf("fsync: %w", err)
-	}
-	if err := syscall.Close(fd); err != nil {
-		return fmt.Errorf("close: %w", err)
+	if err := uninterrupted(syncFuseFile); err != nil { // an interrupted close has released the descriptor, so all steps repeat
+		return err
 	}
 	err = uninterrupted(func() error { _, err := syscall.Getxattr("/mnt/fuse/file", "user.name", nil); return err })
 	if err != syscall.EOPNOTSUPP {
@@ -108,10 +100,21 @@ func useFuse() error {
 	return nil
 }
 
+func syncFuseFile() error {
+	fd, err := syscall.Open("/mnt/fuse/file", syscall.O_RDONLY, 0)
+	if err != nil {
+		return fmt.Errorf("open: %w", err)
+	}
+	if err := uninterrupted(func() error { return syscall.Fsync(fd) }); err != nil {
+		return fmt.Errorf("fsync: %w", err)
+	}
+	return os.NewSyscallError("close", syscall.Close(fd))
+}
+
 // uninterrupted repeats a call that a signal of Go's runtime cut off, which a file system in user space tells, on Linux too.
 func uninterrupted(call func() error) error {
 	for {
-		if err := call(); err != syscall.EINTR {
+		if err := call(); !errors.Is(err, syscall.EINTR) {
 			return err
 		}
 	}
