@@ -105,36 +105,66 @@ func makeRoot(t *testing.T, m *emulator.Machine) string {
 	return root
 }
 
-// result is how a line of a test's output names a test and its end.
-var result = regexp.MustCompile(`^--- (PASS|FAIL|SKIP): (\S+) \(([0-9.]+s)\)`)
+// resultLine matches the result of a top-level test.
+var resultLine = regexp.MustCompile(`^--- (PASS|FAIL|SKIP): (\S+) \(([0-9.]+s)\)`)
 
-// report makes a subtest of each test that ran in the VM.
+// vmTest is a top-level test that ran in the VM.
+type vmTest struct {
+	name, status, duration string
+	// messages are the test's log lines. Each has the name of its subtest in front.
+	messages []string
+}
+
+// parseResults reads the output of test binaries that ran with -test.v.
+func parseResults(results string) []vmTest {
+	var tests []vmTest
+	var messages []string
+	var current string
+	for line := range strings.Lines(results) {
+		line = strings.TrimRight(line, "\n")
+		switch m := resultLine.FindStringSubmatch(line); {
+		case m != nil:
+			tests, messages = append(tests, vmTest{m[2], m[1], m[3], messages}), nil
+		case strings.HasPrefix(line, "=== "):
+			current = line[strings.LastIndex(line, " ")+1:]
+		case strings.HasPrefix(line, "    ") && !strings.HasPrefix(strings.TrimSpace(line), "--- "):
+			messages = append(messages, current+": "+strings.TrimSpace(line))
+		}
+	}
+	return tests
+}
+
+// report makes a subtest of each test that ran in the VM. Failures come last, where the runner's summary finds them.
 func report(t *testing.T, m *emulator.Machine) {
 	t.Helper()
 	console, results := text(t, m.File("console")), text(t, m.File("results"))
-	var said strings.Builder
-	for line := range strings.Lines(results) {
-		said.WriteString(line)
-		f := result.FindStringSubmatch(line)
-		if f == nil {
-			continue
+	var failed []vmTest
+	var durations []string
+	for _, test := range parseResults(results) {
+		durations = append(durations, test.name+" "+test.duration)
+		if test.status == "PASS" {
+			t.Run(test.name, func(*testing.T) {})
+		} else {
+			failed = append(failed, test)
 		}
-		output := said.String()
-		said.Reset()
-		t.Run(f[2], func(t *testing.T) {
-			if t.Logf("%s in the VM", f[3]); f[1] != "PASS" {
-				t.Errorf("%s in the VM after %s:\n%s", f[1], f[3], output)
-			}
-		})
 	}
+	t.Log("durations in the VM:", strings.Join(durations, ", "))
 	if strings.Contains(results, "--- SKIP") {
 		t.Errorf("a test was skipped in the VM:\n%s", results)
 	}
 	for _, run := range []string{"cgroup", "engine", "parked"} {
-		if !strings.Contains(results, "\n== "+run+": status 0\n") {
+		if len(failed) == 0 && !strings.Contains(results, "\n== "+run+": status 0\n") {
 			t.Errorf("the %s tests failed; the end of the output:\n%s\nand of the console:\n%s", run, last(results), last(console))
 			break
 		}
+	}
+	for _, test := range failed {
+		t.Run(test.name, func(t *testing.T) {
+			t.Errorf("%s in the VM after %s; the end of the console:\n%s", test.status, test.duration, last(console))
+			for _, message := range test.messages {
+				t.Log(message)
+			}
+		})
 	}
 }
 
