@@ -1,9 +1,11 @@
 package egress
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -120,6 +122,40 @@ func TestNamesOpenOnlyWebPorts(t *testing.T) {
 		}
 		g.wantLogged("icmp", webAddr)
 	}
+}
+
+// Root in a VM can turn IPv6 on. Here it is also on at the host's end of the link, so that only the table stops it.
+func TestIPv6IsClosed(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(only(types.AllTraffic, "2001:db8::/32"))
+	enable := func(name, address, peer, peerMAC string) error {
+		err := os.WriteFile("/proc/sys/net/ipv6/conf/"+name+"/disable_ipv6", []byte("0"), 0o600)
+		out, ipErr := exec.Command("sh", "-ec", `ip addr add $1/64 dev $0 nodad; ip neigh add $2 lladdr $3 dev $0`, name, address, peer, peerMAC).CombinedOutput()
+		if err = errors.Join(err, ipErr); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	}
+	var inside *net.Interface
+	outside, err := net.InterfaceByName(g.Link)
+	must(t, err)
+	must(t, inNamespace(g.ns, func() (err error) {
+		inside, err = net.InterfaceByName("eth0")
+		return errors.Join(err, enable("eth0", "2001:db8::2", "2001:db8::1", outside.HardwareAddr.String()))
+	}))
+	must(t, enable(g.Link, "2001:db8::1", "2001:db8::2", inside.HardwareAddr.String()))
+	server, err := net.ListenPacket("udp6", "[::]"+echoPort)
+	must(t, err)
+	defer func() { _ = server.Close() }()
+	go l.echoPackets(server)
+
+	c := g.mustDial("udp6", "[2001:db8::1]"+echoPort)
+	_, err = fmt.Fprint(c, "leak")
+	must(t, errors.Join(err, g.echo("udp4", webAddr+echoPort, "allowed")))
+	l.stop()
+	flushRuleset(t)
+	must(t, echo(c, "without the table"))
+	l.wantNotReceived("leak")
 }
 
 // ping returns the type of the response to an echo request.

@@ -1,6 +1,8 @@
 package egress
 
 import (
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -94,6 +96,49 @@ func TestDNSResponses(t *testing.T) {
 			t.Errorf("response from %q, error %v; want %s", at, err, address)
 		}
 	}
+}
+
+func TestCachedAddresses(t *testing.T) {
+	l := newLab(t)
+	l.ttl.Store(3600)
+	g := l.guest(only("*.a.test"))
+	g.query("udp", "cached.a.test", dns.TypeA, dns.RcodeSuccess)
+	l.setRecords("cached.a.test", "A "+otherAddr)
+	g.wantName("cached.a.test")
+	if n := l.count("query cached.a.test"); n != 1 {
+		t.Errorf("%d queries, want only that of the guest", n)
+	}
+	if at, err := l.guest(only("*.a.test")).fetch(webAddr, "443", "cached.a.test"); at != otherAddr+":443" {
+		t.Errorf("another sandbox: response from %q, error %v; want the new address", at, err)
+	}
+	g.setRules(only("x.a.test"))
+	g.wantNoName("cached.a.test")
+
+	l.ttl.Store(1)
+	g.wantName("x.a.test")
+	l.setRecords("x.a.test", "A "+otherAddr)
+	eventually(t, func() error {
+		if at, err := g.fetch(webAddr, "80", "x.a.test"); at != otherAddr+":80" {
+			return errors.Join(err, fmt.Errorf("response from %q after the TTL", at))
+		}
+		return nil
+	})
+}
+
+// DNS over HTTPS is HTTPS to the resolver's name or address, which the rules must allow.
+func TestDNSOverHTTPS(t *testing.T) {
+	l := newLab(t)
+	query := func(rules *types.EgressRules, host, text string) error {
+		c := tls.Client(l.guest(rules).mustDial("tcp4", otherResolver+":443"), &tls.Config{ServerName: host, InsecureSkipVerify: true})
+		_, err := get(c, host, "/dns-query?name="+text)
+		return err
+	}
+	for _, host := range []string{"b.test", otherResolver} {
+		wantCut(t, host, query(only("a.test"), host, "denied"))
+		must(t, query(only("a.test", host), host, "allowed"))
+		l.wantReceived(host + "/dns-query?name=allowed")
+	}
+	l.wantNotReceived("denied")
 }
 
 func TestDNSServers(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -109,6 +110,11 @@ func TestInjection(t *testing.T) {
 			for _, head := range []string{"GET / HTTP/1.1\r\nHost: b.test", "GET https://b.test/ HTTP/1.1\r\nHost: a.test", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test"} {
 				wantStatus(t, g.https("a.test"), head, 421)
 			}
+			misdirected, err := g.httpClient(true).Do(&http.Request{URL: &url.URL{Scheme: "https", Host: "a.test", Path: "/"}, Host: "b.test"})
+			must(t, err)
+			if must(t, misdirected.Body.Close()); misdirected.StatusCode != http.StatusMisdirectedRequest || misdirected.ProtoMajor != 2 {
+				t.Errorf("another authority: %s %s, want 421 by HTTP/2", misdirected.Proto, misdirected.Status)
+			}
 			l.wantNotReceived("b.test")
 			g.wantName("b.test") // with the server's own certificate
 			wantCut(t, "QUIC", g.echo("udp4", webAddr+":443", "quic"))
@@ -171,6 +177,12 @@ func TestInjectionIntoStreams(t *testing.T) {
 	l.wantReceived("[1] for HTTP/1.1 POST a.test/stream", "[1] for HTTP/2.0 POST a.test/stream", "[1] for HTTP/1.1 GET a.test/upgrade")
 	g.inject(only("b.test"), keys("a.test", "1"))
 	wantCut(t, "a WebSocket after a change", echo(c, "late"))
+
+	g.inject(nil, keys("a.test", "1"))
+	c = g.https("a.test")
+	wantStatus(t, c, "GET /upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: Upgrade\r\nUpgrade: websocket", 101)
+	g.setRules(nil)
+	wantCut(t, "a WebSocket that a removed header has authenticated", echo(c, "late"))
 }
 
 func TestCredentialsChange(t *testing.T) {

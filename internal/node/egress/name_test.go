@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 )
@@ -138,6 +139,25 @@ func TestHTTPIsPassedOnUnchanged(t *testing.T) {
 		t.Errorf("after a half-close, the server has received the headers %q, error %v", headers, err)
 	}
 	l.wantReceived("GET a.test/headers?a=1;b=%zz")
+}
+
+func TestPathIsPassedOnUnchanged(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(nil)
+	g.inject(only("a.test"), keys("a.test", "1"))
+	for _, path := range []string{"/a%2Fb|c", "/a%2fb/{x}?y=%2F|", "/%2e%2e%2Fb^", "/%2F\u00e4", "/a|b", "//b.test/%2F"} {
+		wantStatus(t, g.mustDial("tcp", webAddr+":80"), "GET "+path+" HTTP/1.1\r\nHost: a.test", 200)
+		wantStatus(t, g.https("a.test"), "GET "+path+" HTTP/1.1\r\nHost: a.test", 200)
+		l.wantReceived("a.test"+path+" at "+webAddr+":80", "HTTP/1.1 GET a.test"+path+" at "+webAddr+":443")
+	}
+	wantStatus(t, g.https("a.test"), "GET //b.test/%2F| HTTP/1.1\r\nHost: a.test", 200)
+	l.wantReceived("GET a.test//b.test/%2F%7C at")
+	for sent, want := range map[string]string{"/a%2Fb|c": "/a%2Fb|c", "/a%2F b": "/a%2F%20b"} {
+		resp, err := g.httpClient(true).Do(&http.Request{URL: &url.URL{Scheme: "https", Host: "a.test", Opaque: sent}})
+		must(t, err)
+		must(t, resp.Body.Close())
+		l.wantReceived("HTTP/2.0 GET a.test" + want + " at")
+	}
 }
 
 type nopWriter struct{ net.Conn }

@@ -419,3 +419,18 @@ func TestWatchEndsWithStore(t *testing.T) {
 		t.Errorf("watch of a closed store: %v, want ErrUnavailable", err)
 	}
 }
+
+// The secrets of projects and the injected headers of sandboxes are documents.
+func TestDocumentIsSealed(t *testing.T) {
+	s, ctx, plain := newTestStore(t), t.Context(), []byte("the value of a secret")
+	d := s.Documents("secrets")
+	if err := d.Put(ctx, "token", plain); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := d.Get(ctx, "token"); err != nil || !bytes.Equal(got, plain) {
+		t.Errorf("document %q, error %v", got, err)
+	}
+	if stored, err := d.all.get(ctx, "token"); err != nil || len(stored.Value.Box) == 0 || bytes.Contains(stored.Value.Box, plain) {
+		t.Errorf("stored record %q, error %v; want it encrypted", stored.Value.Box, err)
+	}
+}

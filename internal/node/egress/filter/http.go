@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"net/url"
 	"strings"
 	"sync"
 	"time"
@@ -174,12 +175,27 @@ func forward(w http.ResponseWriter, r *http.Request, proxy *httputil.ReverseProx
 // rewrite addresses a request to the name, and restores what ReverseProxy removes on behalf of a server.
 func rewrite(p *httputil.ProxyRequest, name string) {
 	p.Out.URL.Scheme, p.Out.URL.Host, p.Out.URL.RawQuery = "http", name, p.In.URL.RawQuery
-	p.Out.URL.Opaque = "" // it could be sent as an absolute URL with another host
+	setPath(p.Out.URL, p.In.URL.RawPath)
 	for _, header := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		if values, ok := p.In.Header[header]; ok {
 			p.Out.Header[header] = values
 		}
 	}
+}
+
+// setPath has a URL sent with the guest's encoding of its path, which is empty if it is the default one. net/url would decode all escapes in
+// a path that has a character such as '|'.
+func setPath(u *url.URL, raw string) {
+	if strings.HasPrefix(raw, "/") && !strings.HasPrefix(raw, "//") && !strings.Contains(raw, " ") {
+		u.Opaque = raw
+		return
+	}
+	// Any other Opaque could be sent as an absolute URL with another host, or split the request line.
+	parts := strings.Split(raw, "%")
+	for i, part := range parts {
+		parts[i] = (&url.URL{Path: part, RawPath: part}).EscapedPath()
+	}
+	u.Opaque, u.RawPath = "", strings.Join(parts, "%")
 }
 
 // countingConn counts the bytes of an upstream connection.
