@@ -32,7 +32,7 @@ type CreateSecretRequest struct {
 // RotateSecretRequest is the body of PUT /v1/secrets/{id}.
 type RotateSecretRequest struct {
 	Value string `json:"value"`
-	// Metadata replaces the secret's metadata, unless it is nil.
+	// Metadata replaces the secret's metadata, unless it is nil. SecretHostsKey stays unless Metadata has it.
 	Metadata map[string]string `json:"metadata,omitzero"`
 }
 

@@ -257,6 +257,9 @@ func TestRoutes(t *testing.T) {
 		{"POST", "/secrets", `{"name":"a b","value":"b"}`, 400, "secret name"},
 		{"POST", "/secrets", `{"name":"a"}`, 400, "0 bytes"},
 		{"POST", "/secrets", `{"name":"a","value":"b","metadata":{"cloister.dev/hosts":""}}`, 400, "expected host names"},
+		{"POST", "/secrets", `{"name":"a","value":"b","metadata":{"cloister.dev/host":"a.test"}}`, 400, "did you mean cloister.dev/hosts"},
+		{"POST", "/secrets", `{"name":"a","value":"b","metadata":{" Cloister.dev/hosts":"a.test"}}`, 400, "did you mean cloister.dev/hosts"},
+		{"POST", "/secrets", `{"name":"a","value":" \n"}`, 400, "0 bytes"},
 		{"PUT", "/v1/sandboxes/ID/egress", `{"proxied":true}`, 400, "read-only"},
 		{"POST", "/secrets/a", "{}", 404, ""},
 

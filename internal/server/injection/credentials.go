@@ -3,6 +3,7 @@ package injection
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"golang.org/x/net/http/httpguts"
@@ -59,9 +60,10 @@ func (m *Manager) fill(project types.Project, host string, headers, tokens map[s
 	}
 	out = make(map[string]string, len(headers))
 	for name, value := range headers {
-		if out[name], err = expand(value, lookup); err != nil {
+		if value, err = expand(value, lookup); err != nil {
 			return nil, err
 		}
+		out[name] = strings.Trim(value, " \t") // an HTTP/2 server would drop the header
 	}
 	return out, nil
 }

@@ -71,6 +71,7 @@ func TestNodeFollowsSecret(t *testing.T) {
 	want(t, c.Node, box.ID, "")
 	for _, step := range []struct{ value, hosts, want string }{
 		{"2", "b.test, *.A.test", "2/2/2"},
+		{"\ufeff 4\t \r\n", "*", "4/4/4"},
 		{"3", "a.test,*.api.a.test", `secret "token" is bound to other hosts than ` + host},
 		{"a\r\nb: c", "*", `secret "token" has a line break or another control character`},
 		{strings.Repeat("x", 64<<10), "*", "the secrets and tokens for " + host + " exceed 131072 bytes"},
@@ -84,6 +85,20 @@ func TestNodeFollowsSecret(t *testing.T) {
 	if got := idle.TakeCredentials(); len(got) > 0 {
 		t.Errorf("a node without the sandbox received %+v", got)
 	}
+}
+
+func TestRotationRetainsHosts(t *testing.T) {
+	c, ctx := servertest.NewCluster(t, nil), t.Context()
+	must(c.Secrets.Create(ctx, "token", "1", map[string]string{secrets.KeyHosts: "b.test", "old": "x"}))
+	box := create(t, c, " ${e2b.secrets.token}\t")
+	for _, metadata := range []map[string]string{nil, {"owner": "ada"}, {}} {
+		if s := must(c.Secrets.Rotate(ctx, "token", "2", metadata)); metadata != nil && len(s.Metadata) != len(metadata)+1 {
+			t.Errorf("metadata %v after a rotation with %v", s.Metadata, metadata)
+		}
+		want(t, c.Node, box.ID, `secret "token" is bound to other hosts than `+host)
+	}
+	must(c.Secrets.Rotate(ctx, "token", "3", map[string]string{secrets.KeyHosts: "*"}))
+	want(t, c.Node, box.ID, "3") // without the spaces, which HTTP/2 forbids
 }
 
 func TestLifecycle(t *testing.T) {
@@ -181,6 +196,7 @@ func TestValidation(t *testing.T) {
 	invalid := []types.Injection{
 		header("a b", "c"), header("HOST", "b.test"), header(strings.Repeat("a", 65), "b"), header("a", "b\nc"), header("a", strings.Repeat("b", 2049)),
 		header("a", "${e2b.secrets.}"), header("a", "${e2b.secrets.a"), header("a", "${e2b.secrets.${e2b.secrets.a}}"), header("a", "${e2b.identity.tokens.none}"),
+		header("a", "${ e2b.secrets.a }"), header("a", "$e2b.secrets.a"), header("a", "${E2B.secrets.a}"), header("a", "{{e2b.identity.tokens.a}}"),
 		header("a", fmt.Sprint(many(33, "${e2b.secrets.s%d}", ""))),
 	}
 	for _, headers := range []map[string]map[string]string{

@@ -22,14 +22,17 @@ func expand(value string, fill func(placeholder) (string, error)) (string, error
 	var out strings.Builder
 	for {
 		literal, rest, found := strings.Cut(value, placeholderStart)
+		if lower := strings.ToLower(literal); strings.Contains(lower, "e2b."+secretPrefix) || strings.Contains(lower, "e2b."+tokenPrefix) {
+			return "", errPlaceholder()
+		}
 		out.WriteString(literal)
 		if !found {
 			return out.String(), nil
 		}
 		body, rest, closed := strings.Cut(rest, "}")
 		p, valid := parsePlaceholder(body)
-		if !closed || !valid { // the message omits the value, which may have a credential
-			return "", errdefs.Invalidf("invalid placeholder: expected ${e2b.secrets.NAME} or ${e2b.identity.tokens.NAME}")
+		if !closed || !valid {
+			return "", errPlaceholder()
 		}
 		text, err := fill(p)
 		if err != nil {
@@ -38,6 +41,11 @@ func expand(value string, fill func(placeholder) (string, error)) (string, error
 		out.WriteString(text)
 		value = rest
 	}
+}
+
+// errPlaceholder omits the value, which may have a credential.
+func errPlaceholder() error {
+	return errdefs.Invalidf("invalid placeholder: expected ${e2b.secrets.NAME} or ${e2b.identity.tokens.NAME}")
 }
 
 func parsePlaceholder(body string) (placeholder, bool) {

@@ -55,8 +55,11 @@ func (m *Manager) Prepare(ctx context.Context, in types.Injection, tokens map[st
 	s := Spec{in: types.Injection{Headers: make(map[string]map[string]string), Proxy: in.Proxy}, tokens: tokens}
 	for host, headers := range in.Headers {
 		pattern, ok := types.ParseHostPattern(host)
-		if _, duplicate := s.in.Headers[pattern]; !ok || duplicate || pattern == "*" || len(host) > maxHostBytes {
-			return Spec{}, errdefs.Invalidf("invalid host %.140q for injected headers: expected a unique name of up to %d characters, such as api.example.org or *.example.org", host, maxHostBytes)
+		if _, duplicate := s.in.Headers[pattern]; duplicate {
+			return Spec{}, errdefs.Invalidf("host %s for injected headers is given twice", pattern)
+		}
+		if !ok || pattern == "*" || len(host) > maxHostBytes {
+			return Spec{}, errdefs.Invalidf("invalid host %.140q for injected headers: expected a name of up to %d characters, such as api.example.org or *.example.org", host, maxHostBytes)
 		}
 		if err := checkHeaders(headers, tokens); err != nil {
 			return Spec{}, fmt.Errorf("headers for %s: %w", pattern, err)

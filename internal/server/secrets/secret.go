@@ -50,6 +50,11 @@ func ParseName(text string) (string, error) {
 	return name, nil
 }
 
+// trimValue removes what files and editors add to a value: a byte order mark, and white space at both ends.
+func trimValue(value string) string {
+	return strings.Trim(strings.TrimPrefix(value, "\ufeff"), " \t\r\n")
+}
+
 func (r *record) check() error {
 	if r.Value == "" || len(r.Value) > maxValue {
 		return errdefs.Invalidf("secret value of %d bytes: must be 1 to %d", len(r.Value), maxValue)
@@ -58,6 +63,9 @@ func (r *record) check() error {
 	for key, value := range r.Metadata {
 		if key == "" || len(key) > maxMetadataKey || len(value) > maxMetadataValue {
 			return errdefs.Invalidf("metadata %.40q: a key must have 1 to %d bytes, and a value at most %d", key, maxMetadataKey, maxMetadataValue)
+		}
+		if key != KeyHosts && strings.HasPrefix(strings.ToLower(strings.TrimSpace(key)), "cloister.dev") {
+			return errdefs.Invalidf("unknown metadata key %q: did you mean %s?", key, KeyHosts)
 		}
 		size += len(key) + len(value)
 	}

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -126,12 +127,12 @@ func (m *Manager) Create(ctx context.Context, name, value string, metadata map[s
 			return Secret{}, errdefs.WithCode(errdefs.CodeSecretLimit, errdefs.Conflictf("project %s has reached the limit of %d secrets; remove one first", p, m.cfg.Limit))
 		}
 		s := Secret{ID: idPrefix + strings.ToLower(rand.Text()), Project: p, Name: name, Version: 1, Metadata: metadata, CreatedAt: now, UpdatedAt: now}
-		return s, m.put(ctx, &record{s, value})
+		return s, m.put(ctx, &record{s, trimValue(value)})
 	})
 }
 
-// Rotate replaces a secret's value and, unless metadata is nil, its metadata. Metadata cannot change without the value, so no caller can
-// unbind a value that it does not know. Errors: ErrInvalid, ErrNotFound.
+// Rotate replaces a secret's value and, unless metadata is nil, its metadata. KeyHosts stays unless metadata has it. Metadata cannot change
+// without the value, so no caller can unbind a value that it does not know. Errors: ErrInvalid, ErrNotFound.
 func (m *Manager) Rotate(ctx context.Context, ref, value string, metadata map[string]string) (Secret, error) {
 	return m.write(ctx, func() (Secret, error) {
 		s, err := m.Get(ctx, ref)
@@ -140,9 +141,13 @@ func (m *Manager) Rotate(ctx context.Context, ref, value string, metadata map[st
 		}
 		s.Version, s.UpdatedAt = s.Version+1, time.Now().UTC()
 		if metadata != nil {
-			s.Metadata = metadata
+			hosts, bound := s.Metadata[KeyHosts]
+			if s.Metadata = make(map[string]string); bound {
+				s.Metadata[KeyHosts] = hosts
+			}
+			maps.Copy(s.Metadata, metadata)
 		}
-		return s, m.put(ctx, &record{s, value})
+		return s, m.put(ctx, &record{s, trimValue(value)})
 	})
 }
 

@@ -107,7 +107,8 @@ function SecretForm({ secret, close }: { secret?: Secret; close: () => void }) {
         shell`cloister secret ${secret ? 'rotate' : 'create'} ${name || 'NAME'} --host ${hosts || '*'}`
       }
       run={({ name = '', value = '', hosts = '' }) => {
-        const metadata: Record<string, string> = { ...secret?.metadata, [hostsKey]: hosts.trim() }
+        const anyHost = secret?.metadata?.[hostsKey] ? '*' : '' // a rotation without the key retains the hosts
+        const metadata: Record<string, string> = { ...secret?.metadata, [hostsKey]: hosts.trim() || anyHost }
         if (!metadata[hostsKey]) delete metadata[hostsKey]
         return secret
           ? unwrap(api.PUT('/v1/secrets/{id}', { ...about(secret), body: { value, metadata } }))
