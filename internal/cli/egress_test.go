@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -77,4 +80,66 @@ func TestSecretCommands(t *testing.T) {
 	want("other hosts than a.test")
 	w.must("secret", "rm", "token")
 	want("does not exist")
+}
+
+func TestListFlags(t *testing.T) {
+	w := newWorld(t)
+	out := w.must("sandbox", "set-egress", w.id, "--deny-out", "192.0.2.1\r\n\n192.0.2.2, 192.0.2.3\n", "--deny-out", "192.0.2.4")
+	if !strings.Contains(out, "192.0.2.1, 192.0.2.2, 192.0.2.3, 192.0.2.4\n") {
+		t.Errorf("a list with several lines: %s", out)
+	}
+	for _, args := range [][]string{
+		{"sandbox", "create", "--deny-out", ""},
+		{"sandbox", "create", "--allow-out", " \n"},
+		{"vm", "create", "a", "--deny-out", ""},
+		{"secret", "create", "a", "--host", ""},
+		{"volume", "serve-nfs", "/missing/directory", "--clients", ""},
+	} {
+		if r := w.do(args...); r.code != exitUsage || !strings.Contains(r.err, "expected at least one entry") {
+			t.Errorf("%q: code %d, %s", args, r.code, r.err)
+		}
+	}
+	var visit func(c *cobra.Command)
+	visit = func(c *cobra.Command) {
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if list, ok := f.Value.(pflag.SliceValue); ok && f.Value.Type() == "stringSlice" {
+				if err := f.Value.Set("a\nb"); len(list.GetSlice()) != 2 {
+					t.Errorf("%s --%s reads two lines as %q, error %v; use config.ListVar", c.CommandPath(), f.Name, list.GetSlice(), err)
+				}
+			}
+		})
+		for _, sub := range c.Commands() {
+			visit(sub)
+		}
+	}
+	visit(Command())
+}
+
+func TestInjectMistakes(t *testing.T) {
+	w := newWorld(t)
+	w.in = strings.NewReader("value")
+	w.must("secret", "create", "token", "--host", "*.a.test")
+	const header = "=Key:${e2b.secrets.token}"
+	for _, c := range []struct {
+		args string
+		code int
+		says string
+	}{
+		{"create --no-internet --inject x.a.test" + header, 0, "do not allow x.a.test"},
+		{"create --inject b.test" + header, 0, "token is bound to other hosts than b.test"},
+		{"create --inject a.test=Key:${e2b.secrets.nope}", 0, "nope does not exist"},
+		{"create --inject a.test=Key:1 --inject A.test=key:2", exitUsage, "given twice"},
+		{"create --inject a.test=Key:1 --inject A.test=Other:2", 0, ""},
+		{"set-egress ID --no-internet --allow-out b.test --inject x.a.test" + header, 0, "do not allow x.a.test"},
+		{"set-egress ID --no-internet --allow-out 192.0.2.7 --inject x.a.test" + header, 0, ""},
+		{"set-egress ID --no-internet --allow-out x.a.test --inject *.a.test" + header, 0, ""},
+		{"set-egress ID --inject x.a.test" + header, exitUsage, "add --clear"},
+		{"set-egress ID --clear --inject x.a.test" + header, 0, ""},
+		{"set-egress ID --inject y.a.test" + header, 0, ""},
+	} {
+		r := w.do(strings.Fields("sandbox " + strings.Replace(c.args, "ID", w.id, 1))...)
+		if r.code != c.code || !strings.Contains(r.err, c.says) || c.says == "" && r.err != "" {
+			t.Errorf("%s: code %d, %q; want %d, %q", c.args, r.code, r.err, c.code, c.says)
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
 
@@ -56,7 +57,7 @@ func Command(a *command.App) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringSliceVar(&only, "tier", nil, "run only these `tiers`")
+	config.ListVar(f, &only, "tier", "", "run only these `tiers`")
 	f.IntVar(&cfg.Samples, "count", 30, "take `N` samples per sequential tier")
 	f.IntVar(&cfg.Parallel, "parallel", 50, "create `N` sandboxes concurrently in the parallel tier")
 	f.IntVar(&cfg.Idle, "sandboxes", 100, "create `N` sandboxes in the idle tier")

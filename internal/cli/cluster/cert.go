@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/core/auth"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
 // issuedCertificate is the JSON output of `cloister cert`.
@@ -71,7 +72,7 @@ func (cc clusterCommands) certCommand() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().StringSliceVar(&domains, "domain", nil, "`domain` to cover, including its direct subdomains (repeatable)")
+	config.ListVar(c.Flags(), &domains, "domain", "", "`domain` to cover, including its direct subdomains (repeatable)")
 	c.PersistentFlags().StringVar(&dir, "dir", "", "`directory` for the CA and certificate (default: tls in the data directory)")
 	c.AddCommand(cc.certTrust(place), cc.certList(), cc.certRenew(), cc.certRotate())
 	return c

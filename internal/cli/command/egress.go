@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
 // EgressFlags are the flags that set outbound rules.
@@ -21,8 +22,8 @@ type EgressFlags struct {
 // Add adds the flags to a command.
 func (f *EgressFlags) Add(c *cobra.Command) {
 	c.Flags().BoolVar(&f.NoInternet, "no-internet", false, "block outbound connections, except to --allow-out")
-	c.Flags().StringSliceVar(&f.allow, "allow-out", nil, "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
-	c.Flags().StringSliceVar(&f.deny, "deny-out", nil, "deny these `DESTINATIONS`: addresses or ranges")
+	config.RestrictionVar(c.Flags(), &f.allow, "allow-out", "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
+	config.RestrictionVar(c.Flags(), &f.deny, "deny-out", "deny these `DESTINATIONS`: addresses or ranges")
 }
 
 // HasLists reports whether a destination was listed.

@@ -69,7 +69,7 @@ func (a iamCommands) keyCreate() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&req.Role, "role", "", "role of the key: sandboxes, viewer or admin")
-	c.Flags().StringSliceVar(&req.May, "may", nil, "additional permissions, as `VERB:RESOURCE`; without --role, the key has only these")
+	config.ListVar(c.Flags(), &req.May, "may", "", "additional permissions, as `VERB:RESOURCE`; without --role, the key has only these")
 	c.Flags().StringVar(&req.User, "user", "", "`name` of the user who owns the key (default: you if signed in, otherwise the project)")
 	c.Flags().BoolVar(&req.OfProject, "of-project", false, "create a key that belongs to the project, not to you; for project owners")
 	ownFlag(c, &own)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -50,7 +51,7 @@ func (a webhookCommands) create() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().StringSliceVar(&events, "event", nil, "event `types` to send (default: all)")
+	config.ListVar(c.Flags(), &events, "event", "", "event `types` to send (default: all)")
 	return c
 }
 

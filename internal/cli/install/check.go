@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
 // Check is the --inventory mode of `cloister doctor`.
@@ -18,7 +19,7 @@ type Check struct {
 func NewCheck(a *command.App, c *cobra.Command) *Check {
 	k := &Check{commands: commands{a}}
 	c.Flags().StringVarP(&k.flags.file, "inventory", "i", "", "check the hosts in this inventory `file` instead, as `cloister install` does")
-	c.Flags().StringSliceVar(&k.flags.ignore, "ignore", nil, "with --inventory: ignore failures of this `check` (repeatable)")
+	config.ListVar(c.Flags(), &k.flags.ignore, "ignore", "", "with --inventory: ignore failures of this `check` (repeatable)")
 	k.flags.registerLimit(c)
 	return k
 }

@@ -43,12 +43,12 @@ type installFlags struct {
 func (f *installFlags) register(c *cobra.Command) {
 	c.Flags().StringVarP(&f.file, "inventory", "i", "", "inventory `file` in Ansible's INI or YAML format; a vars.yml next to it is also read")
 	c.Flags().StringVar(&f.settings, "config", "", "YAML `file` with settings for every host; later runs keep them until another file is given")
-	c.Flags().StringSliceVar(&f.ignore, "ignore", nil, "ignore failures of this `check`, as named in the plan (repeatable)")
+	config.ListVar(c.Flags(), &f.ignore, "ignore", "", "ignore failures of this `check`, as named in the plan (repeatable)")
 	f.registerLimit(c)
 }
 
 func (f *installFlags) registerLimit(c *cobra.Command) {
-	c.Flags().StringSliceVar(&f.limit, "limit", nil, "act only on inventory hosts that match this `name`, such as node1 or 'node*' (repeatable)")
+	config.ListVar(c.Flags(), &f.limit, "limit", "", "act only on inventory hosts that match this `name`, such as node1 or 'node*' (repeatable)")
 }
 
 // The values of --mode.

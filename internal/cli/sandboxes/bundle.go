@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/installer/bundle"
 )
 
@@ -57,8 +58,9 @@ func (tc templateCommands) bundleCreate() *cobra.Command {
 			return tc.writeBundle(dir, args[0], keyFile, templates)
 		},
 	}
-	c.Flags().StringSliceVarP(&templates, "template", "t", []string{"base"}, "`name` of a template to include (repeatable); the first becomes the default template")
-	c.Flags().StringSliceVar(&packages, "package", nil, ".deb or .rpm `file` to install on each host (repeatable)")
+	templates = []string{"base"}
+	config.ListVar(c.Flags(), &templates, "template", "t", "`name` of a template to include (repeatable); the first becomes the default template")
+	config.ListVar(c.Flags(), &packages, "package", "", ".deb or .rpm `file` to install on each host (repeatable)")
 	c.Flags().StringVar(&keyFile, "key", "", "signing key `file`, created if missing (default: ~/.config/cloister/bundle.key)")
 	return c
 }

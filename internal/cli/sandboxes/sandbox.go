@@ -59,7 +59,7 @@ func (sc sandboxCommands) sandboxList() *cobra.Command {
 	}
 	c.Flags().StringVar(&filter.Search, "search", "", "filter by `WORDS` in the ID, template name or metadata")
 	c.Flags().StringVar(&filter.Node, "node", "", "filter by `NODE`")
-	c.Flags().StringSliceVar(&filter.States, "state", nil, "filter by `states` (running, paused, failed, lost, ...)")
+	config.ListVar(c.Flags(), &filter.States, "state", "", "filter by `states` (running, paused, failed, lost, ...)")
 	c.Flags().StringArrayVarP(&metadata, "metadata", "m", nil, "filter by metadata, as `KEY=VALUE` (repeatable)")
 	return c
 }
@@ -284,6 +284,7 @@ func (sc sandboxCommands) sandboxCreate() *cobra.Command {
 			if err != nil {
 				return cn.Check(err)
 			}
+			sc.Notes(injectionWarnings(c.Context(), cn.API, &s, req.Egress.Headers)...)
 			return sc.Print(s, func(w io.Writer) { command.Row(w, s.ID) })
 		},
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
 // egressFlags are the flags that set a sandbox's outbound rules and injected headers.
@@ -37,13 +38,19 @@ func (f *egressFlags) rules() (client.EgressRules, error) {
 		return client.EgressRules{}, err
 	}
 	r := client.EgressRules{Allow: lists.Allow, Deny: lists.Deny, Headers: make(map[string]map[string]string)}
+	seen := make(map[string]bool)
 	for _, text := range f.headers {
 		host, header, _ := strings.Cut(text, "=")
 		name, value, ok := strings.Cut(header, ":")
 		if !ok {
 			return r, &command.UsageError{Err: errors.New("--inject: expected HOST=NAME:VALUE, such as 'api.example.org=Authorization: Bearer ${e2b.secrets.token}'")}
 		}
-		if r.Headers[host] == nil {
+		host = strings.ToLower(host)
+		key := host + "=" + strings.ToLower(name)
+		if seen[key] {
+			return r, &command.UsageError{Err: fmt.Errorf("--inject: header %s for %s is given twice", name, host)}
+		}
+		if seen[key] = true; r.Headers[host] == nil {
 			r.Headers[host] = make(map[string]string)
 		}
 		r.Headers[host][name] = strings.TrimSpace(value)
@@ -80,23 +87,41 @@ func (sc sandboxCommands) sandboxSetEgress() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if open == (len(rules.Deny)+len(rules.Headers) > 0) {
+			if open && len(rules.Deny) > 0 || !open && len(rules.Deny)+len(rules.Headers) == 0 {
 				return &command.UsageError{Err: errors.New("specify either rules, with --no-internet, --deny-out or --inject, or --clear")}
 			}
 			cn, err := sc.Target.Connect()
 			if err != nil {
 				return err
 			}
+			if !open && len(rules.Deny) == 0 {
+				if err := checkUnrestricted(c.Context(), cn, args[0]); err != nil {
+					return err
+				}
+			}
 			s, err := cn.API.SetSandboxEgress(c.Context(), args[0], rules)
 			if err != nil {
 				return withProjectHint(c.Context(), cn, args[0], err)
 			}
+			sc.Notes(injectionWarnings(c.Context(), cn.API, &s, rules.Headers)...)
 			return sc.Print(s, func(w io.Writer) { egressRows(w, &s) })
 		},
 	}
 	flags.add(c)
 	c.Flags().BoolVar(&open, "clear", false, "remove all rules, and allow internet access")
 	return c
+}
+
+// checkUnrestricted keeps --inject alone from removing a sandbox's rules.
+func checkUnrestricted(ctx context.Context, cn *clientconn.Conn, id string) error {
+	s, err := cn.API.GetSandbox(ctx, id)
+	if err != nil {
+		return withProjectHint(ctx, cn, id, err)
+	}
+	if !s.AllowInternet || len(s.Egress.Deny) > 0 || s.Egress.Proxied {
+		return &command.UsageError{Err: fmt.Errorf("--inject alone would remove the outbound rules of sandbox %s: repeat them, or add --clear", id)}
+	}
+	return nil
 }
 
 // egressRows prints a sandbox's outbound access.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -35,7 +36,7 @@ func (sc secretCommands) create() *cobra.Command {
 	return sc.withValue(&cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a secret from standard input",
-		Long:    "Create a secret from standard input, without its final line break. No command or API route returns the value.",
+		Long:    "Create a secret from standard input, without white space at either end. No command or API route returns the value.",
 		Example: "  cloister secret create github --host api.github.com < token.txt",
 	}, func(ctx context.Context, api *client.Client, name, value, hosts string) (client.Secret, error) {
 		req := client.CreateSecretRequest{Name: name, Value: value}
@@ -70,7 +71,8 @@ func (sc secretCommands) rotate() *cobra.Command {
 
 // withValue completes a command that reads a value. The value is no argument, because other users can see those.
 func (sc secretCommands) withValue(c *cobra.Command, store storeSecret) *cobra.Command {
-	hosts := c.Flags().StringSlice("host", nil, "send the secret only to these `HOSTS`, such as api.example.org or *.example.org; * means any")
+	var hosts []string
+	config.RestrictionVar(c.Flags(), &hosts, "host", "send the secret only to these `HOSTS`, such as api.example.org or *.example.org; * means any")
 	c.Args = command.Exactly(1, "one secret name")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		cn, err := sc.Target.Connect()
@@ -81,7 +83,7 @@ func (sc secretCommands) withValue(c *cobra.Command, store storeSecret) *cobra.C
 		if err != nil {
 			return fmt.Errorf("read the value: %w", err)
 		}
-		s, err := store(c.Context(), cn.API, args[0], value, strings.Join(*hosts, ","))
+		s, err := store(c.Context(), cn.API, args[0], value, strings.Join(hosts, ","))
 		if err != nil {
 			return cn.Check(err)
 		}
@@ -101,7 +103,7 @@ func (sc secretCommands) readValue(ctx context.Context) (string, error) {
 	if err == nil && !utf8.Valid(raw) {
 		err = errors.New("it is not UTF-8: encode binary data, for example with base64")
 	}
-	return strings.TrimRight(string(raw), "\r\n"), err
+	return string(raw), err
 }
 
 func (sc secretCommands) list() *cobra.Command {

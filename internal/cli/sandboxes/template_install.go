@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
 func (tc templateCommands) templateInstall() *cobra.Command {
@@ -43,7 +44,7 @@ func (tc templateCommands) templateInstall() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringSliceVar(&req.Options, "with", nil, "optional `parts` to include, such as r or java")
+	config.ListVar(c.Flags(), &req.Options, "with", "", "optional `parts` to include, such as r or java")
 	c.Flags().BoolVar(&req.Force, "force", false, "install current packages, ignoring the cache")
 	c.Flags().StringArrayVar(&env, "build-env", nil, "variable for the build, such as http_proxy, as `NAME=VALUE` (repeatable)")
 	res.add(c, "from the recipe, or the server's setting")

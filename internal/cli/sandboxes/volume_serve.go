@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/node/volume/nfsserver"
 )
@@ -59,7 +60,7 @@ func (vc volumeCommands) volumeServe() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&listen, "listen", "127.0.0.1", "`address` to listen on, with an optional port")
-	c.Flags().StringSliceVar(&clients, "clients", nil, "the only `addresses` that may mount the directory")
+	config.RestrictionVar(c.Flags(), &clients, "clients", "the only `addresses` that may mount the directory")
 	c.Flags().StringVar(&state, "state-dir", "", "`directory` for the state that lets clients keep their locks across a restart")
 	return c
 }

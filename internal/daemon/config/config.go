@@ -249,7 +249,7 @@ func (c *Config) register(fs *pflag.FlagSet) {
 		case *time.Duration:
 			DurationVar(fs, at, name, *at, help)
 		case *[]string:
-			fs.StringSliceVar(at, name, *at, help)
+			ListVar(fs, at, name, "", help)
 		case *Size:
 			fs.Var(at, name, help)
 		default:
