@@ -52,6 +52,26 @@ var titles = sync.OnceValue(func() map[string]column {
 	return out
 })
 
+// groupTitles has the keys of titles whose columns contain words, but no names of people.
+//
+//nolint:gochecknoglobals // a table in several languages, never written
+var groupTitles = sync.OnceValue(func() map[string]bool {
+	out := make(map[string]bool)
+	for word := range strings.FieldsSeq("group groups team class section cohort department faculty school university organization organisation company " +
+		"course project program programme major subject level grade status type title gender country city location room language note notes comment comments " +
+		"gruppe gruppen klasse klassen abteilung firma schule studiengang fach anrede geschlecht ort raum bemerkung kommentar " +
+		"groupe classe équipe service entreprise statut grupo clase equipo curso departamento empresa turma gruppo squadra groep klas afdeling " +
+		"grupp klass grupa klasa skupina třída sınıf grup группа класс отдел 组 小组 班级 部门 グループ クラス 所属 그룹 반") {
+		out[titleKey(word)] = true
+	}
+	return out
+})
+
+// isGroupTitle reports whether a title is one such as "Group" or "Team name".
+func isGroupTitle(title string) bool {
+	return groupTitles()[strings.TrimSuffix(qualifier.ReplaceAllString(titleKey(title), ""), "name")]
+}
+
 var (
 	nonLetters = regexp.MustCompile(`[^\pL\pN]+`)
 	// qualifier is the first word of a title such as "Student name".

@@ -82,8 +82,10 @@ func newLayout(header []string, rows []row) (*layout, error) {
 	switch {
 	case header == nil:
 		o.byPosition(rows)
+		o.dropGroups(rows)
 	case !o.has(name, account, first, last):
 		o.findNames(rows, width)
+		o.dropGroups(rows)
 	case o.has(first) && o.has(last):
 		o.resolveName(rows)
 	}
@@ -117,11 +119,33 @@ func (o *layout) findMail(rows []row) {
 	}
 }
 
-// findNames uses every unassigned column of words before end. An extra word in a name is visible, but a missing one is not.
+// findNames uses every unassigned column of words before end, unless its title or content shows that it has something else. An extra word
+// in a name is visible, but a missing one is not.
 func (o *layout) findNames(rows []row, end int) {
 	for i := range end {
-		if o.columns[i] == ignored && mostly(rows, i, isName) {
+		if o.columns[i] == ignored && mostly(rows, i, isName) && !mostly(rows, i, isRole) && (i >= len(o.header) || !isGroupTitle(o.header[i])) {
 			o.columns[i] = name
+		}
+	}
+}
+
+func isRole(cell string) bool { return roles[plain(cell)] != "" }
+
+// dropGroups ignores the name columns if most people would share their whole name with another. Such columns name groups.
+func (o *layout) dropGroups(rows []row) {
+	const minPeople = 3
+	names, people := map[string]bool{}, map[string]bool{}
+	for _, r := range rows {
+		if text := o.text(r, name); text != "" {
+			names[text], people[strings.ToLower(o.text(r, address))] = true, true
+		}
+	}
+	if len(people) < minPeople || 2*len(names) > len(people) {
+		return
+	}
+	for i, c := range o.columns {
+		if c == name {
+			o.columns[i] = ignored
 		}
 	}
 }
