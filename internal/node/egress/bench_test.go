@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"testing"
@@ -12,104 +13,168 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-type benchCase struct {
-	name  string
-	rules *types.EgressRules
-}
+// benchTime is how long each benchmark samples, whatever -benchtime says. It keeps the whole run short on a slow host.
+const benchTime = 10 * time.Second
 
-func benchCases() []benchCase {
-	names := []string{"a.test"}
-	for i := range 10_000 - 1 {
+// The cases of the benchmarks, which index benchRules.
+const (
+	noRules = iota
+	fewAddresses
+	longAddresses
+	fewNames
+	longNames
+	benchCases
+)
+
+// benchRules returns rules that allow a.test or its address. The short lists have 10 entries, and the long ones 10,000.
+func benchRules() []*types.EgressRules {
+	names, addresses := []string{"a.test"}, append([]string{webAddr}, manyAddresses(9_999)...)
+	for i := range 9_999 {
 		names = append(names, fmt.Sprintf("*.host%d.test", i))
 	}
-	return []benchCase{
-		{"none", nil},
-		{"addresses=10", only(append(manyAddresses(9), webAddr)...)},
-		{"addresses=10000", only(append(manyAddresses(9_999), webAddr)...)},
-		{"names=10", only(names[:10]...)},
-		{"names=10000", only(names...)},
+	return []*types.EgressRules{
+		fewAddresses: only(addresses[:10]...), longAddresses: only(addresses...), fewNames: only(names[:10]...), longNames: only(names...),
 	}
 }
 
-// inTurn measures each case once per iteration, so that all see the same load, and reports the median of each.
-func inTurn(b *testing.B, unit string, measure func(g *guest, c benchCase) float64) {
+// benchGuests returns a guest for each case.
+func benchGuests(b *testing.B) (guests []*guest) {
 	b.Helper()
-	l, cases := newLab(b), benchCases()
+	l := newLab(b)
 	l.ttl.Store(60)
-	guests, samples := make([]*guest, len(cases)), make([][]float64, len(cases))
-	for i, c := range cases {
-		guests[i] = l.guest(c.rules)
+	for _, rules := range benchRules() {
+		guests = append(guests, l.guest(rules))
 	}
-	for b.Loop() {
-		for i, c := range cases {
-			samples[i] = append(samples[i], measure(guests[i], c))
-		}
-	}
-	for i, c := range cases {
-		slices.Sort(samples[i])
-		b.ReportMetric(samples[i][len(samples[i])/2], c.name+"-"+unit)
-	}
+	return guests
 }
 
-// BenchmarkOpen measures a connection and its TLS handshake.
-func BenchmarkOpen(b *testing.B) {
-	inTurn(b, "µs", func(g *guest, _ benchCase) float64 {
-		var took time.Duration
-		must(b, inNamespace(g.ns, func() error {
+// rounds has one sample of each case per round.
+type rounds [][]float64
+
+// inTurn measures each of n cases once per round, in random order, so that the samples of a round see the same load.
+func inTurn(b *testing.B, n int, measure func(c int) float64) (all rounds) {
+	b.Helper()
+	for end := time.Now().Add(benchTime); time.Now().Before(end); {
+		round := make([]float64, n)
+		for _, c := range rand.Perm(n) {
+			round[c] = measure(c)
+		}
+		all = append(all, round)
+	}
+	b.ReportMetric(0, "ns/op")
+	return all
+}
+
+// report reports the median over all rounds of a value that it computes within each.
+func (all rounds) report(b *testing.B, unit string, value func(round []float64) float64) {
+	b.Helper()
+	var values []float64
+	for _, round := range all {
+		values = append(values, value(round))
+	}
+	slices.Sort(values)
+	b.ReportMetric(values[len(values)/2], unit)
+}
+
+func sample(c int) func([]float64) float64 { return func(r []float64) float64 { return r[c] } }
+
+func extra(c, base int) func([]float64) float64 {
+	return func(r []float64) float64 { return r[c] - r[base] }
+}
+
+func ratio(c, base int) func([]float64) float64 {
+	return func(r []float64) float64 { return r[c] / r[base] }
+}
+
+func millisecondsSince(start time.Time) float64 { return time.Since(start).Seconds() * 1e3 }
+
+// BenchmarkOutboundOpen measures a connection and its TLS handshake.
+func BenchmarkOutboundOpen(b *testing.B) {
+	guests := benchGuests(b)
+	all := inTurn(b, benchCases, func(c int) (took float64) {
+		must(b, inNamespace(guests[c].ns, func() error {
 			start := time.Now()
-			c, err := tls.Dial("tcp4", webAddr+":443", &tls.Config{ServerName: "a.test", RootCAs: g.lab.roots})
-			if took = time.Since(start); err != nil {
+			conn, err := tls.Dial("tcp4", webAddr+":443", &tls.Config{ServerName: "a.test", RootCAs: guests[c].lab.roots})
+			if took = millisecondsSince(start); err != nil {
 				return err
 			}
-			return c.Close()
+			// Wait for the server's close, so that the next sample does not include the end of this connection.
+			if err = conn.CloseWrite(); err == nil {
+				_, err = io.Copy(io.Discard, conn.NetConn())
+			}
+			_ = conn.Close()
+			return err
 		}))
-		return float64(took.Microseconds())
+		return took
 	})
+	all.report(b, "none-ms", sample(noRules))
+	all.report(b, "address-extra-ms", extra(fewAddresses, noRules))
+	all.report(b, "name-extra-ms", extra(fewNames, noRules))
+	all.report(b, "10000-addresses-ratio", ratio(longAddresses, fewAddresses))
+	all.report(b, "10000-names-ratio", ratio(longNames, fewNames))
 }
 
-// BenchmarkDownload measures one HTTPS download.
-func BenchmarkDownload(b *testing.B) {
-	const size = 64 << 20
-	inTurn(b, "MB/s", func(g *guest, _ benchCase) float64 {
-		c, err := g.open(webAddr, "443", "a.test")
+// BenchmarkOutboundDownload measures the throughput of one HTTPS download.
+func BenchmarkOutboundDownload(b *testing.B) {
+	const size = 32 << 20
+	guests := benchGuests(b)
+	all := inTurn(b, benchCases, func(c int) float64 {
+		conn, err := guests[c].open(webAddr, "443", "a.test")
 		must(b, err)
-		defer func(c net.Conn) { _ = c.Close() }(c)
+		defer func() { _ = conn.Close() }()
 		start := time.Now()
-		_, _ = fmt.Fprintf(c, "GET /bytes?%d HTTP/1.1\r\nHost: a.test\r\n\r\n", size)
-		_, err = io.CopyN(io.Discard, c, size)
+		_, _ = fmt.Fprintf(conn, "GET /bytes?%d HTTP/1.1\r\nHost: a.test\r\n\r\n", size)
+		_, err = io.CopyN(io.Discard, conn, size)
 		must(b, err)
-		return size / 1e6 / time.Since(start).Seconds()
+		return size / 1e3 / millisecondsSince(start)
 	})
+	all.report(b, "none-MB/s", sample(noRules))
+	all.report(b, "address-ratio", ratio(fewAddresses, noRules))
+	all.report(b, "name-ratio", ratio(fewNames, noRules))
+	all.report(b, "10000-addresses-ratio", ratio(longAddresses, fewAddresses))
+	all.report(b, "10000-names-ratio", ratio(longNames, fewNames))
 }
 
-// BenchmarkUpdate measures a change from no internet access to the rules, until the filter and the firewall enforce them.
-func BenchmarkUpdate(b *testing.B) {
-	inTurn(b, "µs", func(g *guest, c benchCase) float64 {
-		g.setRules(only())
-		start := time.Now()
-		g.setRules(c.rules)
-		return float64(time.Since(start).Microseconds())
-	})
-}
-
-// BenchmarkRequest measures an HTTPS request on an open connection, without rules and with an injected header.
-func BenchmarkRequest(b *testing.B) {
+// BenchmarkOutboundRequest measures an HTTPS request on an open connection, without rules and with an injected header.
+func BenchmarkOutboundRequest(b *testing.B) {
 	l := newLab(b)
 	direct, err := l.guest(nil).open(webAddr, "443", "a.test")
 	must(b, err)
 	g := l.guest(nil)
 	g.inject(only("a.test"), keys("a.test", "1"))
-	conns, samples := map[string]net.Conn{"none": direct, "decrypted": g.https("a.test")}, make(map[string][]time.Duration)
-	for b.Loop() {
-		for name, c := range conns {
-			start := time.Now()
-			_, err := get(c, "a.test", "/")
-			samples[name] = append(samples[name], time.Since(start))
-			must(b, err)
-		}
+	conns := []net.Conn{direct, g.https("a.test")}
+	all := inTurn(b, len(conns), func(c int) float64 {
+		start := time.Now()
+		_, err := get(conns[c], "a.test", "/")
+		must(b, err)
+		return millisecondsSince(start)
+	})
+	all.report(b, "none-ms", sample(0))
+	all.report(b, "decrypted-extra-ms", extra(1, 0))
+}
+
+// BenchmarkOutboundUpdate measures a change of the rules, until the filter and the firewall enforce it.
+func BenchmarkOutboundUpdate(b *testing.B) {
+	rules, g := benchRules(), newLab(b).guest(only())
+	cases := []struct {
+		name     string
+		from, to *types.EgressRules
+	}{
+		{"10-addresses", only(), rules[fewAddresses]},
+		{"10-names", only(), rules[fewNames]},
+		{"10000-addresses", only(), rules[longAddresses]},
+		{"10000-denied", only(), &types.EgressRules{Deny: rules[longAddresses].Allow}},
+		{"10000-names", only(), rules[longNames]},
+		{"1-of-10000", only(rules[longAddresses].Allow[1:]...), rules[longAddresses]},
 	}
-	for name, all := range samples {
-		slices.Sort(all)
-		b.ReportMetric(float64(all[len(all)/2].Microseconds()), name+"-µs")
+	all := inTurn(b, len(cases), func(c int) float64 {
+		g.setRules(cases[c].from)
+		time.Sleep(50 * time.Millisecond) //nolint:forbidigo // the kernel frees the previous sets in the background
+		start := time.Now()
+		g.setRules(cases[c].to)
+		return millisecondsSince(start)
+	})
+	for i, c := range cases {
+		all.report(b, c.name+"-ms", sample(i))
 	}
 }

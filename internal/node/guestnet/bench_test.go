@@ -2,9 +2,13 @@ package guestnet
 
 import (
 	"context"
+	"io"
+	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -86,4 +90,66 @@ func BenchmarkJoin(b *testing.B) {
 		must(b, m.SetPolicy(b.Context(), "bench", in))
 		must(b, m.SetPolicy(b.Context(), "bench", Policy{AllowInternet: true}))
 	}
+}
+
+// BenchmarkOutboundUnused measures a sandbox without rules, in turn with and without the table's chains for outbound rules. It reports the
+// median ratio of each pair: for creating a network, for opening a connection, and for the throughput of an upload.
+func BenchmarkOutboundUnused(b *testing.B) {
+	l := newLab(b)
+	m := l.manager()
+	a, web := l.acquire(m, "bench", true), l.serveIn(l.outside, outsideAddr+":0")
+	var sink net.Listener
+	l.in(l.outside, func() (err error) { sink, err = net.Listen("tcp4", outsideAddr+":0"); return err })
+	defer func() { _ = sink.Close() }()
+	go func() {
+		for c, err := sink.Accept(); err == nil; c, err = sink.Accept() {
+			_, _ = io.Copy(io.Discard, c)
+			_ = c.Close()
+		}
+	}()
+	// seconds returns the median duration of n calls.
+	seconds := func(n int, op func() error) float64 {
+		took := make([]float64, n)
+		for i := range took {
+			start := time.Now()
+			if err := op(); err != nil {
+				b.Error(err)
+			}
+			took[i] = time.Since(start).Seconds()
+		}
+		return median(took)
+	}
+	measure := func(chains bool) (create, open, rate float64) {
+		m.fw.rules.egress = chains
+		must(b, m.fw.write())
+		create = seconds(3, func() error { l.acquire(m, "new", true); return m.Release(b.Context(), "new") })
+		must(b, l.enter(a, func() error {
+			open = seconds(15, func() error { _, err := dial(web, successTimeout); return err })
+			c, err := net.Dial("tcp4", sink.Addr().String())
+			if err != nil {
+				return err
+			}
+			chunk := make([]byte, 4<<20)
+			rate = 1 / seconds(5, func() error { _, err := c.Write(chunk); return err })
+			return c.Close()
+		}))
+		return create, open, rate
+	}
+	var creates, opens, rates []float64
+	for end, i := time.Now().Add(10*time.Second), 0; time.Now().Before(end); i++ {
+		var create, open, rate [2]float64
+		for _, side := range []int{i % 2, 1 - i%2} {
+			create[side], open[side], rate[side] = measure(side == 1)
+		}
+		creates, opens, rates = append(creates, create[1]/create[0]), append(opens, open[1]/open[0]), append(rates, rate[1]/rate[0])
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(median(creates), "create-ratio")
+	b.ReportMetric(median(opens), "open-ratio")
+	b.ReportMetric(median(rates), "throughput-ratio")
+}
+
+func median(samples []float64) float64 {
+	slices.Sort(samples)
+	return samples[len(samples)/2]
 }
