@@ -92,7 +92,7 @@ func TestNetwork(t *testing.T) {
 		}
 		c.Wait("the rules to be back", func(ctx context.Context) bool {
 			out, _ := two.Run(ctx, "nft", "list", "tables")
-			return out != ""
+			return strings.Contains(out, "cloister_")
 		})
 		c.Wait("a response with the restored rules", func(ctx context.Context) bool { _, ok := fetch(ctx, c, far.ID, host); return ok })
 	})

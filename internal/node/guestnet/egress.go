@@ -79,21 +79,21 @@ func newPermit(guest netip.Addr, p Policy) permit {
 		return permit{guest: guest, Policy: p}
 	}
 	p.AllowInternet = false
-	entries := p.Rules.Allowed()
-	allow, deny := ranges(entries), ranges(p.Rules.Deny)
-	denied := without(spans(deny), spans(allow))
-	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, denied), named: len(allow) < len(entries)}
+	allow, named := parseSpans(p.Rules.Allowed())
+	deny, _ := parseSpans(p.Rules.Deny)
+	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, without(deny, allow)), named: named}
 }
 
-// ranges returns the entries of a list that are addresses or ranges.
-func ranges(entries []string) []netip.Prefix {
-	var out []netip.Prefix
+// parseSpans returns the spans of a list's addresses and ranges, and whether it has names.
+func parseSpans(entries []string) (list []span, named bool) {
+	list = make([]span, 0, len(entries))
 	for _, entry := range entries {
-		if p, ok := types.ParseEgressRange(entry); ok {
-			out = append(out, p)
+		p, ok := types.ParseEgressRange(entry)
+		if named = named || !ok; p.Addr().Is4() {
+			list = append(list, spanOf(p))
 		}
 	}
-	return out
+	return merge(list), named
 }
 
 // checkSpans limits the long lists of all links together. Short ones are exempt, so that no sandbox can use up the room for ordinary rules.
@@ -143,44 +143,65 @@ func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) 
 		toggle(setSealed, before.sealed(), now.sealed()), f.syncPermitted(c, link, before.permitted, now.permitted))
 }
 
-// syncPermitted creates, changes or deletes a link's own set and chain. It leaves unchanged spans alone, so that their connections are not
+// syncPermitted creates, changes or deletes a link's own sets and chain. It leaves unchanged spans alone, so that their connections are not
 // disturbed. The caller holds mu.
-func (f *firewall) syncPermitted(c *nftables.Conn, link string, before, now []span) error {
+func (f *firewall) syncPermitted(c *nftables.Conn, link string, before, now []span) (err error) {
 	t := f.rules.tableRef()
-	set, own := f.set(link), &nftables.Chain{Table: t, Name: link}
-	var errs []error
+	// The kernel adds an address to a hash set several times faster than an interval to a tree.
+	intervals := &nftables.Set{Table: t, Name: link, KeyType: nftables.TypeIPAddr, Interval: true}
+	singles := &nftables.Set{Table: t, Name: link + singlesSuffix, KeyType: nftables.TypeIPAddr}
 	switch {
 	case len(before) > 0 && len(now) == 0:
-		err := c.SetDeleteElements(f.set(setPermits), nameElements(link))
+		err = c.SetDeleteElements(f.set(setPermits), nameElements(link))
+		own := &nftables.Chain{Table: t, Name: link}
 		c.FlushChain(own)
 		c.DelChain(own)
-		c.DelSet(set)
+		c.DelSet(intervals)
+		c.DelSet(singles)
 		return err
 	case len(before) == 0 && len(now) > 0:
-		errs = append(errs, c.AddSet(&nftables.Set{Table: t, Name: link, KeyType: nftables.TypeIPAddr, Interval: true}, nil))
-		c.AddChain(own)
-		for _, exprs := range permitRules(link) {
-			c.AddRule(&nftables.Rule{Table: t, Chain: own, Exprs: exprs})
-		}
-		errs = append(errs, c.SetAddElements(f.set(setPermits), []nftables.SetElement{
+		err = errors.Join(c.AddSet(intervals, nil), c.AddSet(singles, nil))
+		chain{name: link, rules: permitRules(link)}.add(c, t)
+		err = errors.Join(err, c.SetAddElements(f.set(setPermits), []nftables.SetElement{
 			{Key: nameKey(link), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: link}},
 		}))
 	}
-	for part := range slices.Chunk(spanElements(except(before, now)), elementsPerMessage) {
-		errs = append(errs, c.SetDeleteElements(set, part))
+	change := func(apply func(*nftables.Set, []nftables.SetElement) error, list, other []span) {
+		wide, single := except(list, other)
+		for set, elements := range map[*nftables.Set][]nftables.SetElement{intervals: spanElements(wide), singles: singleElements(single)} {
+			for part := range slices.Chunk(elements, elementsPerMessage) {
+				err = errors.Join(err, apply(set, part))
+			}
+		}
 	}
-	for part := range slices.Chunk(spanElements(except(now, before)), elementsPerMessage) {
-		errs = append(errs, c.SetAddElements(set, part))
-	}
-	return errors.Join(errs...)
+	change(c.SetDeleteElements, before, now)
+	change(c.SetAddElements, now, before)
+	return err
 }
 
-// except returns the spans of list that other does not have. Both are ordered.
-func except(list, other []span) []span {
-	return slices.DeleteFunc(slices.Clone(list), func(s span) bool {
-		found, ok := spanAt(other, s.from)
-		return ok && found == s
-	})
+func singleElements(list []span) []nftables.SetElement {
+	out := make([]nftables.SetElement, len(list))
+	for i, s := range list {
+		out[i].Key = key32(s.from)
+	}
+	return out
+}
+
+// except returns the spans of list that other does not have: those of several addresses, and those of one. Both lists are ordered.
+func except(list, other []span) (wide, single []span) {
+	for _, s := range list {
+		for len(other) > 0 && other[0].from < s.from {
+			other = other[1:]
+		}
+		switch {
+		case len(other) > 0 && other[0] == s:
+		case s.to-s.from == 1:
+			single = append(single, s)
+		default:
+			wide = append(wide, s)
+		}
+	}
+	return wide, single
 }
 
 // addRuledLinks adds the links with outbound rules to a new table. The caller holds mu.

@@ -13,7 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// The names of the sets and chains for outbound rules. In addition, each link whose rules permit any address has a set and a chain that are
+// The names of the sets and chains for outbound rules. In addition, each link whose rules permit any address has two sets and a chain that are
 // named after it.
 const (
 	setRuled    = "ruled"    // links with outbound rules
@@ -25,6 +25,9 @@ const (
 	setAllowedRate = "allowed_rate"
 	setDeniedRate  = "denied_rate"
 	setQueryRate   = "query_rate"
+
+	// singlesSuffix ends the name of a link's set of single addresses. Its other set has the ranges.
+	singlesSuffix = "_1"
 
 	chainRefuse = "refuse"
 )
@@ -162,10 +165,13 @@ func (r ruleSet) block(match []expr.Any) [][]expr.Any {
 
 // permitRules are the rules of a link's own chain. They accept the packets to and from its permitted addresses.
 func permitRules(link string) [][]expr.Any {
-	return [][]expr.Any{
-		rule(iif(expr.CmpOpEq, link), destination(link), verdict(expr.VerdictAccept)),
-		rule(oif(expr.CmpOpEq, link), source(link), verdict(expr.VerdictAccept)),
+	var out [][]expr.Any
+	for _, set := range []string{link, link + singlesSuffix} {
+		out = append(out,
+			rule(iif(expr.CmpOpEq, link), destination(set), verdict(expr.VerdictAccept)),
+			rule(oif(expr.CmpOpEq, link), source(set), verdict(expr.VerdictAccept)))
 	}
+	return out
 }
 
 // permits jumps to the chain of the packet's link, if it has one.

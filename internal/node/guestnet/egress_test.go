@@ -1,12 +1,14 @@
 package guestnet
 
 import (
+	"bytes"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"testing"
 
+	"github.com/google/nftables"
 	"github.com/vishvananda/netns"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -23,7 +25,7 @@ func TestPermittedAddresses(t *testing.T) {
 	address := func(n int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(n)}) }
 	list := func() (out []string) {
 		for range random.IntN(6) {
-			out = append(out, netip.PrefixFrom(address(random.IntN(256)), 25+random.IntN(8)).String())
+			out = append(out, netip.PrefixFrom(address(random.IntN(256)), min(32, 25+random.IntN(11))).String())
 		}
 		if random.IntN(3) == 0 {
 			out = append(out, []string{types.AllTraffic, "255.255.255.255"}[random.IntN(2)])
@@ -37,10 +39,14 @@ func TestPermittedAddresses(t *testing.T) {
 		if m.fw.rules.all.seed != seed {
 			t.Fatalf("the table was replaced for %+v", rules)
 		}
+		inKernel := permittedInKernel(t, m.fw, a.Link)
 		for n := range 256 {
-			has := func(p netip.Prefix) bool { return p.Contains(address(n)) }
-			want := slices.ContainsFunc(ranges(rules.Allow), has) || !slices.ContainsFunc(ranges(rules.Deny), has)
-			if _, got := spanAt(m.fw.permits[a.Link].permitted, addrNumber(address(n))); got != want {
+			has := func(entry string) bool {
+				p, _ := types.ParseEgressRange(entry)
+				return p.Contains(address(n))
+			}
+			want := slices.ContainsFunc(rules.Allow, has) || !slices.ContainsFunc(rules.Deny, has)
+			if got := inKernel(address(n)); got != want {
 				t.Fatalf("%+v permit %s: %t, want %t", rules, address(n), got, want)
 			}
 		}
@@ -48,6 +54,28 @@ func TestPermittedAddresses(t *testing.T) {
 	must(t, m.Release(t.Context(), "a"))
 	if m.fw.rules.all.seed != seed {
 		t.Error("the table was replaced for a release")
+	}
+}
+
+// permittedInKernel reads a link's sets, and returns a function that looks an address up in them.
+func permittedInKernel(t *testing.T, f *firewall, link string) func(netip.Addr) bool {
+	t.Helper()
+	read := func(set string) []nftables.SetElement {
+		elements, err := f.conn.GetSetElements(f.set(set))
+		if len(f.permits[link].permitted) > 0 { // otherwise the set does not exist
+			must(t, err)
+		}
+		return elements
+	}
+	bounds, singles := read(link), read(link+singlesSuffix)
+	return func(a netip.Addr) bool {
+		var last *nftables.SetElement
+		for i, e := range bounds {
+			if bytes.Compare(e.Key, a.AsSlice()) <= 0 && (last == nil || bytes.Compare(e.Key, last.Key) > 0) {
+				last = &bounds[i]
+			}
+		}
+		return last != nil && !last.IntervalEnd || slices.ContainsFunc(singles, func(e nftables.SetElement) bool { return bytes.Equal(e.Key, a.AsSlice()) })
 	}
 }
 

@@ -30,10 +30,11 @@ type firewall struct {
 	host netns.NsHandle
 
 	// mu serializes the use of conn, which would otherwise interleave its callers' messages.
-	mu      sync.Mutex
-	conn    *nftables.Conn
-	permits map[string]permit
-	built   bool
+	mu        sync.Mutex
+	conn      *nftables.Conn
+	interlock interlock
+	permits   map[string]permit
+	built     bool
 	// egressErr is why the table lacks the chains for outbound rules.
 	egressErr error
 	// localMembers maps the overlay addresses of local members to their links, and remoteMembers maps those of remote members to their networks. applied
@@ -197,16 +198,8 @@ func (f *firewall) write() error {
 		if err := f.addSets(c); err != nil {
 			return err
 		}
-		accept := nftables.ChainPolicyAccept
 		for _, ch := range f.rules.chains() {
-			ref := &nftables.Chain{Name: ch.name, Table: t}
-			if ch.hook != nil {
-				ref.Type, ref.Hooknum, ref.Priority, ref.Policy = ch.kind, ch.hook, &ch.priority, &accept
-			}
-			c.AddChain(ref)
-			for _, exprs := range ch.rules {
-				c.AddRule(&nftables.Rule{Table: t, Chain: ref, Exprs: exprs})
-			}
+			ch.add(c, t)
 		}
 		return f.addRuledLinks(c)
 	})
@@ -282,6 +275,7 @@ func (f *firewall) remove() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.built = false
+	f.releaseInterlock()
 	clear(f.permits)
 	clear(f.localMembers)
 	err := f.transact(func(c *nftables.Conn) error {
@@ -357,6 +351,7 @@ func (f *firewall) disconnect() {
 func (f *firewall) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.releaseInterlock()
 	f.disconnect()
 }
 

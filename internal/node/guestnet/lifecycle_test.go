@@ -102,6 +102,44 @@ func TestRulesAreRestored(t *testing.T) {
 	l.wantReach(a, web, hostAddr)
 }
 
+func TestFlushOpensNothing(t *testing.T) {
+	l := newLab(t)
+	m := l.manager()
+	open, ruled := l.acquire(m, "open", true), l.acquire(m, "ruled", true)
+	must(t, m.SetPolicy(t.Context(), "ruled", Policy{Rules: &types.EgressRules{Deny: []string{outsideAddr}}}))
+	web, host := l.serveIn(l.outside, outsideAddr+":0"), port(hostAddr, l.serveIn(l.host, "0.0.0.0:0"))
+	nft(t, "flush ruleset\n")
+	l.wantNoReach(ruled, web)
+	l.wantNoReach(open, host)
+	m.guard()
+	l.wantRefused(ruled, web)
+	nft(t, "table inet other { chain c { type filter hook prerouting priority raw; meta mark != 0 drop; }; }\n") // no mark remains
+	l.wantReach(open, web, hostAddr)
+	m.Close()
+	if tables := nft(t, "list tables\n"); strings.Contains(tables, interlockPrefix) {
+		t.Errorf("the interlock outlasts its manager:\n%s", tables)
+	}
+}
+
+// The kernel deletes the interlock when the daemon is killed. A kernel before 5.12 rejects its flag as any kernel does an unknown one.
+func TestRulesHoldWithoutInterlock(t *testing.T) {
+	l := newLab(t)
+	m := l.manager()
+	a := l.acquire(m, "open", true)
+	web, host := l.serveIn(l.outside, outsideAddr+":0"), port(hostAddr, l.serveIn(l.host, "0.0.0.0:0"))
+	must(t, m.fw.interlock.owner.CloseLasting())
+	m.fw.interlock.owner = nil
+	if err := m.fw.engageInterlock(1 << 30); !m.fw.interlock.unsupported {
+		t.Errorf("an unknown flag: error %v", err)
+	}
+	m.guard()
+	if m.fw.interlock.owner != nil {
+		t.Error("the interlock was tried again")
+	}
+	l.wantReach(a, web, hostAddr)
+	l.wantNoReach(a, host)
+}
+
 // hold keeps a namespace alive as the processes of a guest do.
 func (l *lab) hold(a Attachment) Attachment {
 	l.tb.Helper()

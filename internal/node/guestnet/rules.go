@@ -48,6 +48,18 @@ type chain struct {
 	rules    [][]expr.Any
 }
 
+// add adds the chain with its rules to a transaction.
+func (ch chain) add(c *nftables.Conn, t *nftables.Table) {
+	ref := &nftables.Chain{Name: ch.name, Table: t}
+	if ch.hook != nil {
+		ref.Type, ref.Hooknum, ref.Priority, ref.Policy = ch.kind, ch.hook, &ch.priority, new(nftables.ChainPolicyAccept)
+	}
+	c.AddChain(ref)
+	for _, exprs := range ch.rules {
+		c.AddRule(&nftables.Rule{Table: t, Chain: ref, Exprs: exprs})
+	}
+}
+
 func (r ruleSet) tableRef() *nftables.Table {
 	return &nftables.Table{Name: r.plan.table(), Family: nftables.TableFamilyINet}
 }
@@ -89,7 +101,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 // table, so the host's other firewalls still see the packet.
 func (r ruleSet) chains() []chain {
 	established := ctState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
-	overlay, first := r.overlayRules(), append(r.egressChains(), r.inward()...)
+	overlay, first := r.overlayRules(), slices.Concat(r.markChains(), r.egressChains(), r.inward())
 	if r.overlay.Range.IsValid() {
 		first = append(first, r.toTunnel(), r.useChain())
 	}

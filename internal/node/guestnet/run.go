@@ -120,12 +120,13 @@ func (m *Manager) reap() {
 func (m *Manager) guard() {
 	intact, err := m.fw.intact()
 	if intact {
+		_ = m.fw.engageInterlock(tableHasOwner) // that of the previous daemon may have been in the way; prepare has logged the failure
 		return
 	}
 	m.log.Warn("firewall rules were changed by another process, restoring them",
 		slog.String("table", m.plan.table()), slog.Any("err", err))
 	if err := m.fw.rebuild(); err != nil {
-		m.log.Error("firewall rules cannot be restored: sandboxes are not isolated from this host",
+		m.log.Error("firewall rules cannot be restored: sandboxes are either cut off or not isolated from this host",
 			slog.String("table", m.plan.table()), slog.Any("err", err))
 	}
 }
@@ -149,6 +150,9 @@ func (m *Manager) prepare(ctx context.Context) error {
 	}
 	if err := m.fw.ensure(); err != nil {
 		return err
+	}
+	if err := m.fw.engageInterlock(tableHasOwner); err != nil {
+		m.log.WarnContext(ctx, "`nft flush ruleset` will lift the isolation of sandboxes for up to 2 seconds; preventing that needs Linux 5.12", slog.Any("err", err))
 	}
 	m.mu.Lock()
 	m.prepared = true

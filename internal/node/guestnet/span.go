@@ -20,14 +20,22 @@ func addrNumber(a netip.Addr) uint64 {
 func spans(prefixes []netip.Prefix) []span {
 	all := make([]span, 0, len(prefixes))
 	for _, p := range prefixes {
-		if !p.Addr().Is4() {
-			continue
+		if p.Addr().Is4() {
+			all = append(all, spanOf(p))
 		}
-		from := addrNumber(p.Masked().Addr())
-		all = append(all, span{from, from + 1<<(32-p.Bits())})
 	}
+	return merge(all)
+}
+
+func spanOf(p netip.Prefix) span {
+	from := addrNumber(p.Masked().Addr())
+	return span{from, from + 1<<(32-p.Bits())}
+}
+
+// merge orders the spans and joins those that touch, in place.
+func merge(all []span) []span {
 	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
-	var out []span
+	out := all[:0]
 	for _, s := range all {
 		if n := len(out); n > 0 && s.from <= out[n-1].to {
 			out[n-1].to = max(out[n-1].to, s.to)
