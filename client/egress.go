@@ -78,7 +78,7 @@ type EgressEntry struct {
 	Rule    string `json:"rule,omitempty"`
 	// Reason explains a denial that no rule caused, or why an allowed connection failed.
 	Reason string `json:"reason,omitempty"`
-	// Closed marks the second entry of a connection that was allowed by name. It has the bytes that the sandbox sent and received.
+	// Closed marks the second entry of an allowed connection. It has the bytes that the sandbox sent and received.
 	Closed        bool  `json:"closed,omitempty"`
 	SentBytes     int64 `json:"sent_bytes,omitempty"`
 	ReceivedBytes int64 `json:"received_bytes,omitempty"`

@@ -73,6 +73,40 @@ func TestRulesByAddress(t *testing.T) {
 	}
 }
 
+func TestByteCountsByAddress(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(only(webAddr, otherAddr, otherResolver))
+	const size = 100_000
+	want := func(protocol, address string, sent, received int64) {
+		t.Helper()
+		const headers = 20_000
+		e := g.wantLogged("allowed "+protocol, address, "closed=true")
+		if e.SentBytes < sent || e.SentBytes > sent+headers || e.ReceivedBytes < received || e.ReceivedBytes > received+headers {
+			t.Errorf("%+v, want %d bytes sent and %d received, plus headers", e, sent, received)
+		}
+	}
+	download := func(address string) net.Conn {
+		c := g.mustDial("tcp4", address+":80")
+		_, err := get(c, "a.test", fmt.Sprint("/bytes?", size))
+		must(t, err)
+		return c
+	}
+	open := download(otherResolver)
+	must(t, download(webAddr).Close())
+	want("tcp", webAddr+":80", 1, size)
+
+	must(t, g.echo("udp4", otherAddr+echoPort, strings.Repeat("x", 999)))
+	g.setRules(only(webAddr, otherResolver))
+	want("udp", otherAddr+echoPort, 1000, 1000)
+
+	_, err := get(open, "a.test", fmt.Sprint("/bytes?", size))
+	must(t, err)
+	g.ping(webAddr)
+	must(t, l.node.Release(t.Context(), g.SandboxID))
+	want("tcp", otherResolver+":80", 1, 2*size)
+	want("icmp", webAddr, 28, 28)
+}
+
 func TestNoRuleOpensBlockedAddresses(t *testing.T) {
 	l := newLab(t)
 	neighbor := l.guest(nil)

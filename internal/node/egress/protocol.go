@@ -37,7 +37,7 @@ type credentials struct {
 	Values *types.EgressCredentials `json:"values"`
 }
 
-// query is a DNS query that the daemon has decided on, because the sandbox is in a network.
+// query is a log entry from the daemon: a DNS query of a sandbox in a network, or the end of a connection that was allowed by address.
 type query struct {
 	Guest netip.Addr        `json:"guest"`
 	Entry types.EgressEntry `json:"entry"`

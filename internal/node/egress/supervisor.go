@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
+	"github.com/cloister-dev/cloister/internal/node/egress/meter"
 )
 
 const (
@@ -29,8 +30,9 @@ type supervisor struct {
 	queries chan query
 
 	opMu    sync.Mutex
-	process *process // nil if none is connected
-	sockets sockets  // nil until the first process
+	process *process     // nil if none is connected
+	sockets sockets      // nil until the first process
+	meter   *meter.Meter // as sockets, or if the kernel does not support it
 
 	mu     sync.Mutex
 	guests map[types.SandboxID]filter.Guest
@@ -74,6 +76,9 @@ func (s *supervisor) put(ctx context.Context, g filter.Guest) error {
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
 	s.expect(g)
+	if s.meter != nil {
+		s.meter.Refresh(g.Address)
+	}
 	if s.send(ctx, &request{Put: &g}) {
 		return nil
 	}
@@ -111,7 +116,29 @@ func (s *supervisor) remove(ctx context.Context, id types.SandboxID) {
 	g := s.guests[id]
 	delete(s.guests, id)
 	s.mu.Unlock()
+	if s.meter != nil {
+		for _, f := range s.meter.Remove(g.Address) {
+			s.send(ctx, &request{Log: &query{f.Guest, f.Entry}})
+		}
+	}
 	s.send(ctx, &request{Remove: g.Address})
+}
+
+// logEnded logs the byte counts of the connections that were allowed by address and have ended.
+func (s *supervisor) logEnded(ctx context.Context) {
+	var due []*meter.Flow
+	s.opMu.Lock()
+	if s.meter != nil {
+		due = s.meter.Due(time.Now())
+	}
+	s.opMu.Unlock()
+	for _, f := range due {
+		s.opMu.Lock() // for each, so that a change of rules does not wait for all
+		if s.meter != nil && s.meter.Poll(f) {
+			s.send(ctx, &request{Log: &query{f.Guest, f.Entry}})
+		}
+		s.opMu.Unlock()
+	}
 }
 
 // logQuery queues an entry for a sandbox's log. It does not block.
@@ -138,13 +165,14 @@ func (s *supervisor) send(ctx context.Context, req *request) bool {
 
 // connect takes over the running filter or starts a new one, and sends it all rules. The caller holds opMu.
 func (s *supervisor) connect(ctx context.Context) error {
+	var err error
 	reset := &request{Reset: &state{Settings: s.cfg.Settings, Guests: s.all()}}
 	if s.sockets == nil {
+		s.openMeter(ctx)
 		if s.process, s.sockets = attach(ctx, s.cfg.Dir); s.send(ctx, reset) {
 			return nil
 		}
 	}
-	var err error
 	if s.sockets == nil {
 		if s.sockets, err = openSockets(ctx, &s.cfg); err != nil {
 			return err
@@ -159,6 +187,17 @@ func (s *supervisor) connect(ctx context.Context) error {
 	}
 	s.cfg.Log.InfoContext(ctx, "egress filter started", slog.Int("pid", s.process.handle.PID))
 	return nil
+}
+
+// openMeter opens the meter unless it is open. The caller holds opMu.
+func (s *supervisor) openMeter(ctx context.Context) {
+	if s.meter != nil {
+		return
+	}
+	var err error
+	if s.meter, err = meter.Open(s.cfg.Network.Filter().MeterGroup); err != nil {
+		s.cfg.Log.WarnContext(ctx, "egress logs will lack the byte counts of connections that are allowed by address", slog.Any("err", err))
+	}
 }
 
 // stop kills the process, which resets its connections. The caller holds opMu.
@@ -215,6 +254,7 @@ func (s *supervisor) run(ctx context.Context) {
 			s.cfg.Log.WarnContext(ctx, "egress filter is down, so sandboxes cannot reach their allowed names; retrying", slog.Any("err", err))
 		}
 		failed = err != nil
+		s.logEnded(ctx)
 	}
 }
 
@@ -268,6 +308,9 @@ func (s *supervisor) close() {
 	if s.process != nil {
 		s.process.close()
 	}
+	if s.meter != nil {
+		s.meter.Close()
+	}
 	s.sockets.close()
-	s.process, s.sockets = nil, nil
+	s.process, s.sockets, s.meter = nil, nil, nil
 }

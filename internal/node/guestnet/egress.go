@@ -35,15 +35,17 @@ type Filter struct {
 	DNS, HTTP, TLS netip.AddrPort
 	// LogGroup is the NFLOG group. The prefix of each message is types.EgressAllowed or types.EgressDenied.
 	LogGroup uint16
+	// MeterGroup is a second NFLOG group, which gets only the allowed connections.
+	MeterGroup uint16
 }
 
 // filter returns the node's Filter. Its address is in the first pair of the range, which no link has.
 func (p plan) filter() Filter {
 	const groups = 1 << 15 // other software uses low numbers
-	a := p.guest(0)
+	a, group := p.guest(0), groups+uint16(crc32.ChecksumIEEE([]byte(p.name))%groups)
 	return Filter{
 		DNS: netip.AddrPortFrom(a, FilterDNSPort), HTTP: netip.AddrPortFrom(a, FilterHTTPPort), TLS: netip.AddrPortFrom(a, FilterTLSPort),
-		LogGroup: groups + uint16(crc32.ChecksumIEEE([]byte(p.name))%groups),
+		LogGroup: group, MeterGroup: group ^ 1,
 	}
 }
 

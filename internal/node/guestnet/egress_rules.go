@@ -41,8 +41,8 @@ const (
 const (
 	// rateRetention is how long an unused token bucket is kept.
 	rateRetention = 10 * time.Second
-	// logSnapBytes covers an IPv4 header with options, and the ports.
-	logSnapBytes = 64
+	// logSnapBytes covers an IPv4 header with options, and the ports or an ICMP header.
+	logSnapBytes = 68
 )
 
 // egressSets returns the definitions of the sets for outbound rules.
@@ -68,12 +68,14 @@ func (r ruleSet) egressChains() []chain {
 	if !r.egress {
 		return nil
 	}
+	at := r.plan.filter()
 	refuse := [][]expr.Any{
-		rule(ruled(), rate(setDeniedRate, logRate, false), r.log(types.EgressDenied)),
+		rule(ruled(), rate(setDeniedRate, logRate, false), logTo(at.LogGroup, types.EgressDenied)),
 		rule(protocolIs(unix.IPPROTO_TCP), []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
 		{&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}},
 	}
-	allowed := [][]expr.Any{rule(ruled(), oif(expr.CmpOpNeq, linkPrefix), rate(setAllowedRate, logRate, false), r.log(types.EgressAllowed))}
+	allowed := [][]expr.Any{rule(ruled(), oif(expr.CmpOpNeq, linkPrefix), rate(setAllowedRate, logRate, false),
+		logTo(at.LogGroup, types.EgressAllowed), logTo(at.MeterGroup, types.EgressAllowed))}
 	return []chain{
 		{name: chainRefuse, rules: refuse},
 		// After "inward", so that the members of a network keep their DNS server.
@@ -210,8 +212,8 @@ func rate(set string, perSecond uint32, over bool) []expr.Any {
 	}
 }
 
-// log sends the packet's headers to the egress filter, with the verdict as the prefix.
-func (r ruleSet) log(prefix string) []expr.Any {
+// logTo sends the packet's headers to an NFLOG group, with the verdict as the prefix.
+func logTo(group uint16, prefix string) []expr.Any {
 	const fields = 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN | 1<<unix.NFTA_LOG_QTHRESHOLD
-	return []expr.Any{&expr.Log{Key: fields, Group: r.plan.filter().LogGroup, Data: []byte(prefix), Snaplen: logSnapBytes, QThreshold: 1}}
+	return []expr.Any{&expr.Log{Key: fields, Group: group, Data: []byte(prefix), Snaplen: logSnapBytes, QThreshold: 1}}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"net/netip"
 	"os"
@@ -83,30 +84,39 @@ func (f *Filter) logPackets(from PacketLog) error {
 		if err != nil {
 			return fmt.Errorf("read the firewall's log: %w", err)
 		}
-		messages, _ := syscall.ParseNetlinkMessage(buf[:n]) // the kernel's messages are well-formed
+		for verdict, packet := range LoggedPackets(buf[:n]) {
+			f.logPacket(verdict, packet)
+		}
+	}
+}
+
+// LoggedPackets returns the prefix and the start of each packet in a datagram of a PacketLog.
+func LoggedPackets(datagram []byte) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		messages, _ := syscall.ParseNetlinkMessage(datagram) // the kernel's messages are well-formed
 		for _, m := range messages {
-			if m.Header.Type == nflogPacket && len(m.Data) > nflogHeaderBytes {
-				f.logPacket(m.Data[nflogHeaderBytes:])
+			if m.Header.Type == nflogPacket && len(m.Data) > nflogHeaderBytes && !yield(parseMessage(m.Data[nflogHeaderBytes:])) {
+				return
 			}
 		}
 	}
 }
 
-func (f *Filter) logPacket(message []byte) {
+func parseMessage(message []byte) (prefix string, packet []byte) {
 	attributes, _ := netlink.UnmarshalAttributes(message) // as above
-	var (
-		verdict string
-		packet  []byte
-	)
 	for _, a := range attributes {
 		switch a.Type {
 		case nflogAttrPrefix:
-			verdict = string(bytes.TrimRight(a.Data, "\x00"))
+			prefix = string(bytes.TrimRight(a.Data, "\x00"))
 		case nflogAttrPayload:
 			packet = a.Data
 		}
 	}
-	from, e := parsePacket(packet)
+	return prefix, packet
+}
+
+func (f *Filter) logPacket(verdict string, packet []byte) {
+	from, e := ParsePacket(packet)
 	sb := f.sandboxAt(from)
 	if sb == nil || verdict != types.EgressAllowed && verdict != types.EgressDenied {
 		return
@@ -121,8 +131,8 @@ func (f *Filter) logPacket(message []byte) {
 	sb.log.Append(e)
 }
 
-// parsePacket returns the source and the destination of an IPv4 packet, or zero values. The guest controls its bytes.
-func parsePacket(p []byte) (from netip.Addr, e types.EgressEntry) {
+// ParsePacket returns the source and the destination of an IPv4 packet, or zero values. The guest controls its bytes.
+func ParsePacket(p []byte) (from netip.Addr, e types.EgressEntry) {
 	const minHeaderBytes, fragmentOffset = 20, 0x1fff
 	if len(p) < minHeaderBytes || p[0]>>4 != 4 {
 		return from, e

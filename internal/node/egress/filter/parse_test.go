@@ -70,7 +70,7 @@ func FuzzReadHello(f *testing.F) {
 const udpPacket = "\x45\x00\x00\x1c\x00\x00\x00\x00\x40\x11\x00\x00\x0a\xc7\x00\x03\xc0\x00\x02\x07\x9c\x40\x00\x35"
 
 func TestParsePacket(t *testing.T) {
-	from, e := parsePacket([]byte(udpPacket))
+	from, e := ParsePacket([]byte(udpPacket))
 	if from.String() != "10.199.0.3" || e.Protocol != "udp" || netip.AddrPortFrom(e.Address, e.Port).String() != "192.0.2.7:53" {
 		t.Errorf("from %s: %+v", from, e)
 	}
@@ -80,7 +80,7 @@ func FuzzParsePacket(f *testing.F) {
 	f.Add([]byte(udpPacket))
 	f.Add([]byte("\x4f" + udpPacket[1:]))
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		if from, e := parsePacket(packet); from.IsValid() != e.Address.IsValid() || from.IsValid() == (e.Protocol == "") {
+		if from, e := ParsePacket(packet); from.IsValid() != e.Address.IsValid() || from.IsValid() == (e.Protocol == "") {
 			t.Errorf("from %s: %+v", from, e)
 		}
 	})

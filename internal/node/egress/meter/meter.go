@@ -1,0 +1,130 @@
+// Package meter counts the bytes of the connections that outbound rules allow by address. They bypass the egress filter, so a Meter follows
+// each in the kernel's connection tracking, from the firewall's log entry to its end.
+//
+// It enables net.netfilter.nf_conntrack_acct, and never disables it. A Meter is not safe for concurrent use.
+package meter
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/egress/filter"
+)
+
+const (
+	// maxFlows limits the followed connections of one guest. Further ones get no byte counts.
+	maxFlows = 1024
+	// maxInterval limits the time between two polls of a connection. The kernel tracks a reset connection for 10 more seconds.
+	maxInterval = 8 * time.Second
+)
+
+// Meter follows the connections of a node's guests.
+type Meter struct {
+	packets   int // the NFLOG socket
+	buf       []byte
+	conntrack *netlink.Conn
+	// flows has the connections of each guest, by their encoded tuple.
+	flows map[netip.Addr]map[string]*Flow
+}
+
+// Flow is a connection that a Meter follows.
+type Flow struct {
+	Guest netip.Addr
+	// Entry is the log entry for its end, with the counts of the last poll.
+	Entry types.EgressEntry
+
+	tuple      string
+	start, due time.Time
+}
+
+// Open returns a Meter for the connections whose first packet the firewall sends to an NFLOG group.
+func Open(group uint16) (*Meter, error) {
+	if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_acct", []byte("1"), 0); err != nil {
+		return nil, fmt.Errorf("enable connection accounting: %w", err)
+	}
+	conntrack, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, fmt.Errorf("open netlink: %w", err)
+	}
+	packets, err := filter.OpenPacketLog(group)
+	if err != nil {
+		return nil, errors.Join(err, conntrack.Close())
+	}
+	return &Meter{packets: packets, buf: make([]byte, 64<<10), conntrack: conntrack, flows: make(map[netip.Addr]map[string]*Flow)}, nil
+}
+
+// Close closes the sockets.
+func (m *Meter) Close() { _, _ = unix.Close(m.packets), m.conntrack.Close() } // nothing is buffered
+
+// receive starts to follow the connections that the firewall has logged since the last call.
+func (m *Meter) receive(now time.Time) {
+	for {
+		n, _, err := unix.Recvfrom(m.packets, m.buf, unix.MSG_DONTWAIT)
+		if err != nil {
+			return
+		}
+		for _, packet := range filter.LoggedPackets(m.buf[:n]) {
+			guest, e := filter.ParsePacket(packet)
+			tuple := tupleOf(packet)
+			if tuple == "" || len(m.flows[guest]) >= maxFlows {
+				continue
+			}
+			if m.flows[guest] == nil {
+				m.flows[guest] = make(map[string]*Flow)
+			}
+			e.Verdict, e.Closed = types.EgressAllowed, true
+			m.flows[guest][tuple] = &Flow{Guest: guest, Entry: e, tuple: tuple, start: now, due: now}
+		}
+	}
+}
+
+// Due returns the connections to poll. Call it several times a second.
+func (m *Meter) Due(now time.Time) (due []*Flow) {
+	m.receive(now)
+	for _, flows := range m.flows {
+		for _, f := range flows {
+			if !f.due.After(now) {
+				f.due, due = now.Add(min(now.Sub(f.start), maxInterval)), append(due, f)
+			}
+		}
+	}
+	return due
+}
+
+// Poll updates a connection's counts. It reports true once, when the connection has ended and has counts.
+func (m *Meter) Poll(f *Flow) bool {
+	if m.flows[f.Guest][f.tuple] != f || m.read(f) {
+		return false
+	}
+	if delete(m.flows[f.Guest], f.tuple); len(m.flows[f.Guest]) == 0 {
+		delete(m.flows, f.Guest)
+	}
+	return f.Entry.SentBytes > 0
+}
+
+// Refresh updates the counts of a guest's connections. Call it before cutting any, because that deletes the kernel's counts.
+func (m *Meter) Refresh(guest netip.Addr) {
+	m.receive(time.Now())
+	for _, f := range m.flows[guest] {
+		m.read(f)
+	}
+}
+
+// Remove stops following a guest's connections, and returns those that have counts.
+func (m *Meter) Remove(guest netip.Addr) (ended []*Flow) {
+	m.Refresh(guest)
+	for _, f := range m.flows[guest] {
+		if f.Entry.SentBytes > 0 {
+			ended = append(ended, f)
+		}
+	}
+	delete(m.flows, guest)
+	return ended
+}
