@@ -9,10 +9,9 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
-	"github.com/vishvananda/netlink"
+	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -36,8 +35,9 @@ type stream interface {
 	CloseWrite() error
 }
 
-// connect opens the session's upstream connection to its authorized target, which must have the given name, and logs the result.
-func (f *Filter) connect(ctx context.Context, s *session, name string) (stream, error) {
+// connect opens the session's upstream connection to its authorized target, which must have the given name, sends first, and logs the
+// result.
+func (f *Filter) connect(ctx context.Context, s *session, name string, first []byte) (stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	host := name
@@ -45,6 +45,10 @@ func (f *Filter) connect(ctx context.Context, s *session, name string) (stream, 
 		host = t.address.String()
 	}
 	conn, err := f.connectHost(ctx, s, name, host)
+	if err == nil && len(first) > 0 { // the server works on it while the log is written
+		s.sent.Add(int64(len(first)))
+		_, err = conn.Write(first)
+	}
 	e := s.entry()
 	if blocked, ok := errors.AsType[blockedError](err); ok {
 		e.Verdict, e.Rule, e.Address = types.EgressDenied, "", blocked.address
@@ -134,32 +138,30 @@ func (f *Filter) dial(ctx context.Context, addresses []netip.Addr, port uint16) 
 
 // hostAddresses tells the host's own addresses from others. It asks the routing table, which also covers addresses that are local without
 // being assigned to an interface, and is never out of date.
-type hostAddresses struct {
-	mu sync.Mutex // a handle serves one request at a time
-	nl *netlink.Handle
-}
+type hostAddresses struct{ nl *netlink.Conn }
 
 func openHostAddresses() (*hostAddresses, error) {
-	nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	nl, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 	return &hostAddresses{nl: nl}, nil
 }
 
-// isRemote reports whether packets to the address leave the host for a single destination.
+// isRemote reports whether packets to an IPv4 address leave the host for a single destination. It avoids vishvananda/netlink, whose
+// 64 KiB buffer would grow the stack of each connection.
 func (h *hostAddresses) isRemote(a netip.Addr) (bool, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	routes, err := h.nl.RouteGet(a.AsSlice())
+	const typeOffset = 7 // of rtm_type in struct rtmsg
+	destination, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.RTA_DST, Data: a.AsSlice()}})
+	if err != nil || !a.Is4() {
+		return false, err
+	}
+	header := [unix.SizeofRtMsg]byte{unix.AF_INET, 32}
+	routes, err := h.nl.Execute(netlink.Message{Header: netlink.Header{Type: unix.RTM_GETROUTE, Flags: netlink.Request}, Data: append(header[:], destination...)})
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", a, err)
 	}
-	return len(routes) > 0 && routes[0].Type == unix.RTN_UNICAST, nil
+	return len(routes) > 0 && len(routes[0].Data) > typeOffset && routes[0].Data[typeOffset] == unix.RTN_UNICAST, nil
 }
 
-func (h *hostAddresses) close() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.nl.Close()
-}
+func (h *hostAddresses) close() { _ = h.nl.Close() } // nothing is buffered

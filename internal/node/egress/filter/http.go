@@ -112,7 +112,7 @@ func (f *Filter) newTransport(s *session) *http.Transport {
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := s.context(ctx)
 			defer cancel()
-			conn, err := f.connect(ctx, s, socket.Hostname(address))
+			conn, err := f.connect(ctx, s, socket.Hostname(address), nil)
 			if err != nil {
 				return nil, err
 			}

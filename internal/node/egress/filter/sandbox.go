@@ -56,7 +56,7 @@ func (sb *sandbox) connections() int {
 
 // open registers a guest's connection. It returns nil if the sandbox is closed or at its limit.
 func (sb *sandbox) open(conn *net.TCPConn) *session {
-	s := &session{sandbox: sb, guest: conn, dialed: originalDestination(conn), done: make(chan struct{})}
+	s := newSession(sb, conn)
 	sb.mu.Lock()
 	admitted := sb.sessions != nil && len(sb.sessions) < maxSessions
 	if admitted {

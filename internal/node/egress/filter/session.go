@@ -32,9 +32,10 @@ type session struct {
 	dialed netip.AddrPort
 	// sent and received count the bytes of the upstream connections.
 	sent, received atomic.Int64
-	// done is closed when the session ends.
-	done    chan struct{}
-	endOnce sync.Once
+	// afterEnd is context.AfterFunc for the end of the session, which markEnded announces.
+	afterEnd  func(func()) (stop func() bool)
+	markEnded func()
+	endOnce   sync.Once
 
 	// target and upstream are guarded by sandbox.mu, so that a change of the rules either precedes a decision or sees it.
 	target   target
@@ -50,6 +51,12 @@ type target struct {
 	decrypted bool
 	// proxy is the one that the upstream connection uses.
 	proxy types.EgressProxy
+}
+
+func newSession(sb *sandbox, conn *net.TCPConn) *session {
+	ended, markEnded := context.WithCancel(context.Background())
+	afterEnd := func(f func()) func() bool { return context.AfterFunc(ended, f) }
+	return &session{sandbox: sb, guest: conn, dialed: originalDestination(conn), afterEnd: afterEnd, markEnded: markEnded}
 }
 
 // protocol returns the session's protocol for the log.
@@ -137,14 +144,8 @@ func (s *session) deny(name string, d policy.Decision, reason string) {
 // context returns a context that is canceled when the session ends.
 func (s *session) context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
-	go func() {
-		select {
-		case <-s.done:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, cancel
+	stop := s.afterEnd(cancel)
+	return ctx, func() { stop(); cancel() }
 }
 
 // attach makes c the session's upstream connection. It reports false if the session has ended, has moved on to another name, or
@@ -185,7 +186,7 @@ func (s *session) end(reason string, closeConn func(*net.TCPConn)) {
 		upstream := s.upstream
 		sb.mu.Unlock()
 		closeConn(s.guest)
-		close(s.done)
+		s.markEnded()
 		if upstream == nil {
 			return
 		}

@@ -82,15 +82,11 @@ func (f *Filter) routeTLS(ctx context.Context, s *session) bool {
 // way.
 func (f *Filter) tunnel(ctx context.Context, s *session, name string, hello []byte) bool {
 	ctx, cancel := s.context(ctx)
-	upstream, err := f.connect(ctx, s, name)
+	upstream, err := f.connect(ctx, s, name, hello)
 	cancel()
 	if err != nil {
 		return false
 	}
-	if _, err := upstream.Write(hello); err != nil {
-		return false
-	}
-	s.sent.Add(int64(len(hello)))
 	defer s.close() // no effect after a reset
 	return s.relay(upstream)
 }
