@@ -44,7 +44,6 @@ type Config struct {
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
 type Manager struct {
-	blocked   blocklist
 	cluster   *cluster.Cluster
 	templates *templates.Manager
 	presence  *liveness.Tracker
@@ -62,6 +61,8 @@ type Manager struct {
 	drains   *drains
 	egressCA func(context.Context) (string, error)
 	format   format
+	// registering is held for reading during a registration.
+	registering sync.RWMutex
 }
 
 // New returns a node manager. It activates the stored scheduling policy, if there is one.

@@ -31,13 +31,10 @@ var nodeIDPattern = regexp.MustCompile(`^[a-z0-9]{6}$`)
 // Register registers a new or restarted node. A full report always follows: it is a single message, and it is correct even if the server or
 // the node lost state.
 func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
+	ns.registering.RLock()
+	defer ns.registering.RUnlock()
 	if err := ns.members.CheckNode(ctx, req.GetNodeId()); err != nil {
 		return nil, wire.ToConnectError(err)
-	}
-	ns.blocked.mu.RLock()
-	defer ns.blocked.mu.RUnlock()
-	if ns.blocked.ids[types.NodeID(req.GetNodeId())] {
-		return nil, wire.ToConnectError(errdefs.Deniedf("the server of node %s was removed from the cluster", req.GetNodeId()))
 	}
 	n, err := nodeFromWire(req)
 	if err != nil {
@@ -67,6 +64,12 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Fields: map[string]string{"version": n.Version},
 	})
 	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA}, nil
+}
+
+// AwaitRegistrations waits for the registrations in flight. A node that was revoked before the call cannot appear after it.
+func (ns *Manager) AwaitRegistrations() {
+	ns.registering.Lock()
+	defer ns.registering.Unlock()
 }
 
 func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {

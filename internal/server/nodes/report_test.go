@@ -168,14 +168,3 @@ func TestReports(t *testing.T) {
 		t.Errorf("%d events, %v", len(events), err)
 	}
 }
-
-func TestNodeOfARemovedServerCannotRegister(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
-	for _, blocked := range []bool{true, false} {
-		c.Nodes.SetBlocked("zzzzzz", blocked)
-		_, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "zzzzzz"})
-		if listed := c.Cluster.Nodes.Has("zzzzzz"); (err != nil) != blocked || listed == blocked {
-			t.Errorf("blocked %t: listed %t, %v", blocked, listed, err)
-		}
-	}
-}

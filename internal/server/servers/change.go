@@ -79,7 +79,7 @@ func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force 
 	delete(m.reports, gone.ID)
 	m.mu.Unlock()
 	m.emit(ctx, "server_removed", &gone.Server, "removed")
-	m.cfg.Nodes.SetBlocked(gone.Node, true)
+	m.cfg.Nodes.AwaitRegistrations()
 	return m.removeNode(ctx, gone.Node, true, true) // a running node has registered again in the meantime
 }
 
@@ -198,7 +198,7 @@ func (w *watcher) announce(ctx context.Context, all []Status) error {
 		case before == StateUnreachable:
 			w.emit(ctx, "server_ready", &s.Server, "is ready again")
 		case s.Node != "":
-			if err := w.cfg.Store.ForgetMember(ctx, types.Member{Role: types.RoleNode, ID: string(s.Node)}); err != nil {
+			if err := w.cfg.Store.ForgetNodeOf(ctx, s.Server); err != nil {
 				return err
 			}
 		}
@@ -231,6 +231,7 @@ func (w *watcher) removeStrays(ctx context.Context, now time.Time) error {
 		stray := types.Server{RaftID: r.ID, Name: r.Address}
 		if i := slices.IndexFunc(records, func(s types.Server) bool { return s.RaftID == r.ID }); i >= 0 {
 			stray = records[i]
+			stray.Node = "" // a node that did not become a server remains a member
 		}
 		if err == nil && (stray.ID == "" || now.Sub(w.strays[r.ID]) > startTimeout) {
 			if err = w.cfg.Store.RemoveServer(ctx, stray); err == nil {

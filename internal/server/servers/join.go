@@ -131,7 +131,6 @@ func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admi
 	if joiner, err = m.cfg.Store.AddServer(ctx, joiner, ask, joiner.JoinedAt); err != nil {
 		return joiner, err
 	}
-	m.cfg.Nodes.SetBlocked(joiner.Node, false)
 	m.emit(ctx, "server_joined", &joiner, "joined as a learner")
 	return joiner, nil
 }

@@ -48,6 +48,8 @@ type Member struct {
 	LaunchID uint32 `json:"number,omitempty"`
 	// RemovedAt is set for a removed member. Its record remains until all its certificates have expired.
 	RemovedAt time.Time `json:"removed_at,omitzero"`
+	// SelfIssued marks the node of a removed server. That host renews the node's certificates itself, so the record is never pruned.
+	SelfIssued bool `json:"self_issued,omitempty"`
 }
 
 // Certificate identifies a certificate that was issued to a member.
@@ -222,7 +224,7 @@ func (mr *MemberRecords) PruneMembers(ctx context.Context, now time.Time) error 
 	}
 	for _, r := range records {
 		m := r.Value
-		if m.RemovedAt.IsZero() || len(unexpired(m.Certificates, now))+len(unexpired(m.Refused, now)) > 0 {
+		if m.RemovedAt.IsZero() || m.SelfIssued || len(unexpired(m.Certificates, now))+len(unexpired(m.Refused, now)) > 0 {
 			continue
 		}
 		_, _, err := commit(ctx, mr.client, []clientv3.Cmp{unchanged(mr.members().key(r.Name), r.Revision)},

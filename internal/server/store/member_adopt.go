@@ -40,9 +40,10 @@ func (mr *MemberRecords) AdoptMember(ctx context.Context, m Member) (Member, err
 	return Member{}, mr.members().changed(m.key())
 }
 
-// ForgetMember deletes a member's record without revoking its certificates. It is for a node whose host has become a server, which issues
-// the node's certificates itself. A missing record is not an error.
-func (mr *MemberRecords) ForgetMember(ctx context.Context, m types.Member) error {
+// ForgetNodeOf deletes the member record of a server's node without revoking its certificates, because the server issues them itself. It
+// does nothing if there is no such record. Errors: ErrConflict if the server was removed.
+func (s *Store) ForgetNodeOf(ctx context.Context, server types.Server) error {
+	mr, m := s.MemberRecords, types.Member{Role: types.RoleNode, ID: string(server.Node)}
 	r, err := orNone(mr.members().get(ctx, m.String()))
 	if err != nil || r.Revision == 0 {
 		return err
@@ -51,7 +52,7 @@ func (mr *MemberRecords) ForgetMember(ctx context.Context, m types.Member) error
 	if r.Value.RemovedAt.IsZero() {
 		ops = append(ops, clientv3.OpDelete(mr.memberNames().key(r.Value.nameKey())))
 	}
-	done, rev, err := commit(ctx, mr.client, []clientv3.Cmp{unchanged(mr.members().key(r.Name), r.Revision)}, ops)
+	done, rev, err := commit(ctx, mr.client, []clientv3.Cmp{unchanged(mr.members().key(r.Name), r.Revision), present(s.servers.key(server.ID))}, ops)
 	switch {
 	case err != nil:
 		return fmt.Errorf("delete the record of %s: %w", m, err)

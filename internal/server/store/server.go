@@ -89,6 +89,9 @@ func (s *Store) AddServer(ctx context.Context, joiner types.Server, a Admission,
 	if err == nil && !done {
 		err = s.tokens().changed(a.TokenID)
 	}
+	if err == nil && s.Denied(types.Member{Role: types.RoleNode, ID: string(joiner.Node)}, "") {
+		err = s.ForgetNodeOf(ctx, joiner)
+	}
 	return joiner, err
 }
 
@@ -114,8 +117,8 @@ func (sr *ServerRecords) PromoteServer(ctx context.Context, raftID uint64) error
 	return sr.reconfigure(ctx, func(ctx context.Context) ([]*membership.Member, error) { return sr.raft.PromoteMember(ctx, raftID) })
 }
 
-// RemoveServer removes an etcd member, and then the records of its server. Either may be missing. Errors: ErrUnavailable if the remaining
-// servers would have no quorum.
+// RemoveServer removes an etcd member, and then the records of its server. Either may be missing. It revokes server.Node until that
+// host joins again. Errors: ErrUnavailable if the remaining servers would have no quorum.
 func (s *Store) RemoveServer(ctx context.Context, server types.Server) error {
 	if slices.ContainsFunc(s.RaftMembers(), func(m RaftMember) bool { return m.ID == server.RaftID }) {
 		if err := s.reconfigure(ctx, func(ctx context.Context) ([]*membership.Member, error) {
@@ -124,8 +127,40 @@ func (s *Store) RemoveServer(ctx context.Context, server types.Server) error {
 			return err
 		}
 	}
-	_, _, err := commit(ctx, s.client, nil, []clientv3.Op{clientv3.OpDelete(s.servers.key(server.ID)), clientv3.OpDelete(s.heads().key(server.ID))})
+	ops := []clientv3.Op{clientv3.OpDelete(s.servers.key(server.ID)), clientv3.OpDelete(s.heads().key(server.ID))}
+	if server.Node != "" {
+		return s.revokeNode(ctx, server.Node, ops)
+	}
+	_, _, err := commit(ctx, s.client, nil, ops)
 	return err
+}
+
+// revokeNode commits ops together with the record of a removed member. The node of a server usually has no record before.
+func (mr *MemberRecords) revokeNode(ctx context.Context, id types.NodeID, ops []clientv3.Op) error {
+	next := Member{Role: types.RoleNode, ID: string(id), RemovedAt: time.Now().UTC(), SelfIssued: true}
+	for range maxRetries {
+		old, err := orNone(mr.members().get(ctx, next.key()))
+		if err != nil {
+			return err
+		}
+		next.Name, next.Certificates, next.Refused = old.Value.Name, old.Value.Certificates, old.Value.Refused
+		text, err := mr.members().encode(next)
+		if err != nil {
+			return err
+		}
+		all := append(slices.Clip(ops), clientv3.OpPut(mr.members().key(next.key()), text))
+		if old.Revision != 0 && old.Value.RemovedAt.IsZero() {
+			all = append(all, clientv3.OpDelete(mr.memberNames().key(next.nameKey())))
+		}
+		done, rev, err := commit(ctx, mr.client, []clientv3.Cmp{unchanged(mr.members().key(next.key()), old.Revision)}, all)
+		if done {
+			mr.revocations.put(Record[Member]{Name: next.key(), Value: next, Revision: rev})
+		}
+		if done || err != nil {
+			return err
+		}
+	}
+	return mr.members().changed(next.key())
 }
 
 // UpdateServer applies change to a server's record, and updates the address of its etcd member. Errors: ErrNotFound if it was removed.
