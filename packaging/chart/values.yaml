@@ -41,8 +41,6 @@ node:
   networkDeny: [10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16]
   # Also deny the addresses of the Kubernetes API.
   denyKubernetesAPI: true
-  # How long `kubectl drain` waits for sandboxes that have not moved.
-  drainSeconds: 600
   settings: {}
   # Sandboxes run outside the pod, so limits have no effect on them. Requests keep other pods from claiming their capacity.
   resources:

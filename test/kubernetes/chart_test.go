@@ -10,7 +10,7 @@ import (
 func TestChartRenders(t *testing.T) {
 	settings := read("../../docs/reference/config.md")
 	for values, want := range map[string][]string{
-		"server.replicas=1": {"--servers=1", "CLOISTER_INSECURE_LISTEN", "http://a-cloister-proxy.default.svc:3002"},
+		"server.replicas=1": {"--servers=1", "terminationGracePeriodSeconds: 31536000", "CLOISTER_INSECURE_LISTEN", "http://a-cloister-proxy.default.svc:3002"},
 		"settings.events-kept-count=2000000,node.settings.try-sandbox=false": {`value: "2000000"`, `value: "false"`},
 		"domain=example.org,tls.secretName=wild":                             {"CLOISTER_TLS_CERT", `secretName: "wild"`, "port: 443", "https://sandbox.example.org"},
 		"domain=example.org,settings.acme=true":                              {"CLOISTER_ACME", "port: 443"},

@@ -52,7 +52,7 @@ func (p *pod) start(c *cobra.Command, role string) error {
 	ctx := c.Context()
 	switch {
 	case role == "guard":
-		kube.Guard(ctx, p.server)
+		kube.Guard(ctx, p.release, p.server, net.DefaultResolver.LookupHost)
 		return nil
 	case role == "purge":
 		return p.onHost(ctx, true, "down", "--purge", "--force")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -17,15 +18,28 @@ import (
 // releaseLabel distinguishes the nodes of the DaemonSet from hosts that joined by hand. Its value is the release.
 const releaseLabel = "helm-release"
 
-// JoinServer prepares the data directory of a server's pod. The first pod creates the cluster, unless the Secret shows that one exists.
+// emptyPrefix and a pod's name form a key in the servers' Secret. The pod stores it to declare that its disk is empty.
+const emptyPrefix = "empty."
+
+// JoinServer prepares the data directory of a server's pod. The first pod creates the cluster if the Secret has no tokens, and all other
+// pods have declared that their disks are empty. The Secret alone proves nothing, because a reinstall empties it.
 func (c *Controller) JoinServer(ctx context.Context, cfg *config.Config, o join.Options) error {
-	if peer, _ := store.ReadPeerFile(datadir.StoreDir(cfg.DataDir)); datadir.IsServer(cfg.DataDir) && !peer.Removed { // a single server has no such file
+	empty := !datadir.IsServer(cfg.DataDir)
+	if peer, _ := store.ReadPeerFile(datadir.StoreDir(cfg.DataDir)); !empty && !peer.Removed { // a single server has no such file
 		return nil
 	}
 	return retryJoin(ctx, o.Notify, func() error {
 		tokens, err := c.Kubernetes.secret(ctx, c.Release+serversSecret)
-		if err != nil || len(tokens) == 0 && c.Pod == c.Release+"-server-0" {
+		if err != nil {
 			return err
+		}
+		if empty && !hasTokens(tokens) {
+			if c.Pod == c.serverPod(0) {
+				return c.checkOthersEmpty(tokens)
+			}
+			if err := c.Kubernetes.setSecret(ctx, c.Release+serversSecret, emptyPrefix+c.Pod, "true"); err != nil {
+				return err
+			}
 		}
 		if o.Token = string(tokens[c.Pod]); o.Token == "" {
 			return fmt.Errorf("the leader has not stored a token in Secret %s yet", c.Release+serversSecret)
@@ -33,6 +47,28 @@ func (c *Controller) JoinServer(ctx context.Context, cfg *config.Config, o join.
 		_, err = join.Join(ctx, cfg, o)
 		return err
 	})
+}
+
+func (c *Controller) serverPod(ordinal int) string {
+	return fmt.Sprintf("%s-server-%d", c.Release, ordinal)
+}
+
+func hasTokens(secret map[string][]byte) bool {
+	for key := range secret {
+		if !strings.HasPrefix(key, emptyPrefix) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Controller) checkOthersEmpty(secret map[string][]byte) error {
+	for i := 1; i < c.Servers; i++ {
+		if len(secret[emptyPrefix+c.serverPod(i)]) == 0 {
+			return fmt.Errorf("pod %s has not started, or has the data of an existing cluster; this pod creates a cluster only if all servers' disks are empty", c.serverPod(i))
+		}
+	}
+	return nil
 }
 
 // JoinMember joins a node or a proxy, unless it is a member.

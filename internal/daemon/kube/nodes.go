@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
@@ -13,7 +14,7 @@ import (
 )
 
 // `kubectl drain` ignores the pods of a DaemonSet. Each node therefore has a guard: an ordinary pod that does not exit when it is evicted.
-// Its eviction starts the node's drain, and the controller deletes it when the drain has ended.
+// Its eviction starts the node's drain, and the controller deletes it only when the node is empty.
 
 // cordonReason marks the cordons that the controller may undo.
 const cordonReason = "cordoned in Kubernetes"
@@ -33,19 +34,22 @@ const (
 // nextAction decides on a node. guard is nil if the node has none.
 func nextAction(n *client.Node, unschedulable bool, guard *object) action {
 	evicted := guard != nil && guard.Metadata.DeletionTimestamp != ""
+	ended := n.Drain != nil && !n.Drain.DoneAt.IsZero()
+	drained := unschedulable && ended && n.Drain.Error == "" && n.Sandboxes == 0
 	switch {
 	case unschedulable && !n.Cordoned:
 		return cordon
 	case !unschedulable && n.Cordoned && n.CordonReason == cordonReason:
 		return uncordon
-	case guard == nil && !unschedulable && n.State != "down":
+	case evicted && !unschedulable, guard != nil && !evicted && guard.Status.Phase == "Failed":
+		return deleteGuard
+	case n.State == "down": // its sandboxes may still run
+	case guard == nil && !drained:
 		return createGuard
-	case evicted && (!unschedulable || n.State == "down"), guard != nil && !evicted && guard.Status.Phase == "Failed":
+	case evicted && drained && !n.StateAt.After(n.Drain.DoneAt): // a drain also ends while its node is down
 		return deleteGuard
-	case evicted && n.Drain == nil:
+	case evicted && (n.Drain == nil || ended):
 		return drain
-	case evicted && !n.Drain.DoneAt.IsZero():
-		return deleteGuard
 	}
 	return noAction
 }
@@ -107,17 +111,21 @@ func (c *Controller) createGuard(ctx context.Context, n *client.Node) error {
 	return c.Kubernetes.call(ctx, http.MethodPost, c.Kubernetes.path("pods"), map[string]any{"metadata": pod.Metadata, "spec": pod.Spec}, nil)
 }
 
-// guardPatience is how long an evicted guard waits without a server, as after an uninstall.
-const guardPatience = time.Minute
+// guardTimeout is how long an evicted guard waits after an uninstall.
+const guardTimeout = time.Minute
 
-// Guard is the process of a guard pod. After ctx is done, it blocks for as long as a server accepts connections.
-func Guard(ctx context.Context, server string) {
+// Guard is the process of a guard pod. After ctx is done, it blocks for as long as the release is installed, even if no server responds.
+// server is the HOST:PORT of the servers' Service.
+func Guard(ctx context.Context, release, server string, lookup func(ctx context.Context, host string) ([]string, error)) {
+	host, _, _ := net.SplitHostPort(server) // the chart sets it
+	_, domain, _ := strings.Cut(host, ".")
 	<-ctx.Done()
 	ctx = context.WithoutCancel(ctx)
-	for seen := time.Now(); time.Since(seen) < guardPatience; retry.Wait(ctx, syncInterval) {
-		if conn, err := (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, "tcp", server); err == nil {
+	for seen := time.Now(); time.Since(seen) < guardTimeout; retry.Wait(ctx, syncInterval) {
+		// Unlike the servers' headless Service, that of the API has an address even without pods.
+		_, err := lookup(ctx, release+"-api."+domain+".")
+		if e, ok := errors.AsType[*net.DNSError](err); !ok || !e.IsNotFound {
 			seen = time.Now()
-			_ = conn.Close() // nothing was sent
 		}
 	}
 }

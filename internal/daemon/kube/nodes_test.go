@@ -1,7 +1,10 @@
 package kube
 
 import (
+	"context"
+	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
@@ -10,6 +13,7 @@ import (
 func TestNextAction(t *testing.T) {
 	running, evicted, failed := &object{}, &object{}, &object{}
 	evicted.Metadata.DeletionTimestamp, failed.Status.Phase = "2026-01-01T00:00:00Z", "Failed"
+	done, timedOut := &client.Drain{DoneAt: time.Unix(1, 0)}, &client.Drain{DoneAt: time.Unix(1, 0), Error: "timed out"}
 	for name, tc := range map[string]struct {
 		node          client.Node
 		unschedulable bool
@@ -25,9 +29,14 @@ func TestNextAction(t *testing.T) {
 		"a cordon moves nothing":       {node: client.Node{Cordoned: true}, unschedulable: true, guard: running},
 		"kubectl drain":                {client.Node{Cordoned: true}, true, evicted, drain},
 		"drain in progress":            {client.Node{Cordoned: true, Drain: &client.Drain{}}, true, evicted, noAction},
-		"drain has ended":              {client.Node{Cordoned: true, Drain: &client.Drain{DoneAt: time.Unix(1, 0)}}, true, evicted, deleteGuard},
-		"drain of a dead host":         {client.Node{Cordoned: true, State: "down"}, true, evicted, deleteGuard},
-		"drained node gets no guard":   {node: client.Node{Cordoned: true}, unschedulable: true},
+		"drain has ended":              {client.Node{Cordoned: true, Drain: done}, true, evicted, deleteGuard},
+		"an earlier drain failed":      {client.Node{Cordoned: true, Drain: timedOut}, true, evicted, drain},
+		"the node has returned":        {client.Node{Cordoned: true, Drain: done, StateAt: time.Unix(2, 0)}, true, evicted, drain},
+		"sandboxes have returned":      {client.Node{Cordoned: true, Drain: done, Sandboxes: 1}, true, evicted, drain},
+		"lost sandboxes may still run": {client.Node{Cordoned: true, Drain: done, State: "down"}, true, evicted, noAction},
+		"guard lost before the drain":  {node: client.Node{Cordoned: true}, unschedulable: true, want: createGuard},
+		"the node's daemon is down":    {client.Node{Cordoned: true, State: "down"}, true, evicted, noAction},
+		"drained node gets no guard":   {node: client.Node{Cordoned: true, Drain: done}, unschedulable: true},
 		"kubectl uncordon":             {node: client.Node{Cordoned: true, CordonReason: cordonReason}, want: uncordon},
 		"an operator's cordon remains": {node: client.Node{Cordoned: true, CordonReason: "new disk"}, guard: running},
 	} {
@@ -35,4 +44,24 @@ func TestNextAction(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
+}
+
+func TestGuardExitsOnlyAfterAnUninstall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		evicted, cancel := context.WithCancel(t.Context())
+		cancel()
+		began := time.Now()
+		Guard(evicted, "a", "a-servers.ns.svc.cluster.local:3003", func(_ context.Context, host string) ([]string, error) {
+			switch since := time.Since(began); {
+			case host != "a-api.ns.svc.cluster.local." || since > 2*time.Hour:
+				return nil, &net.DNSError{IsNotFound: true}
+			case since > time.Hour:
+				return nil, &net.DNSError{IsTimeout: true}
+			}
+			return []string{"192.0.2.1"}, nil
+		})
+		if got := time.Since(began); got != 2*time.Hour+guardTimeout {
+			t.Errorf("the guard exited after %v", got)
+		}
+	})
 }

@@ -3,7 +3,6 @@ package kube
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -38,7 +37,7 @@ func (c *Controller) syncTokens(ctx context.Context) error {
 	}
 	servers := map[string]client.CreateJoinTokenRequest{}
 	for i := range c.Servers {
-		servers[fmt.Sprintf("%s-server-%d", c.Release, i)] = client.CreateJoinTokenRequest{Role: "server", Replace: true}
+		servers[c.serverPod(i)] = client.CreateJoinTokenRequest{Role: "server", Replace: true}
 	}
 	members := map[string]client.CreateJoinTokenRequest{"node": {Role: "node", Uses: new(0), Replace: true}, "proxy": {Role: "proxy", Uses: new(0)}}
 	return errors.Join(c.renewTokens(ctx, c.Release+serversSecret, servers, fresh), c.renewTokens(ctx, c.Release+membersSecret, members, fresh))

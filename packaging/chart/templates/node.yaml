@@ -28,7 +28,7 @@ template:
       karpenter.sh/do-not-disrupt: "true"
   spec:
     {{- include "cloister.pod" $guard | nindent 4 }}
-    terminationGracePeriodSeconds: {{ int .Values.node.drainSeconds }}
+    terminationGracePeriodSeconds: 31536000 # a year, because the drain succeeds when the kubelet kills the guard
     tolerations: [{operator: Exists, effect: NoExecute}]
     containers:
       - resources:
