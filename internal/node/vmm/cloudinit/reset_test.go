@@ -44,3 +44,35 @@ func TestOnlyACopyGetsANewMachineID(t *testing.T) {
 		t.Errorf("cloud-init has the state of %v, %v; want only %s", left, err, second)
 	}
 }
+
+// Another platform does not run our boot hook. Its cloud-init runs the per-instance scripts on the disk.
+func TestExportedDiskGetsANewMachineID(t *testing.T) {
+	boot := func(root, id, script string) string {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", `mkdir -p var/lib/cloud/instances/$0 etc; ln -sfn instances/$0 var/lib/cloud/instance
+			[ -f etc/machine-id ] || echo original > etc/machine-id
+			`+script+`for s in var/lib/cloud/scripts/per-instance/*; do if [ -x "$s" ]; then sh -e "$s"; fi; done; cat etc/machine-id`, id)
+		cmd.Dir = root
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	source, seen := types.NewVMID(), map[string]bool{}
+	hook := strings.NewReplacer(" /var", " ./var", " /etc", " ./etc", " /run", " ./run").Replace(resetScript(source))
+	for range 2 {
+		root := t.TempDir()
+		if got := boot(root, string(source), hook); got != "original" {
+			t.Errorf("the source has the machine ID %q; want it unchanged", got)
+		}
+		got := boot(root, "iid-local01", "")
+		if !regexp.MustCompile(`^[0-9a-f]{32}$`).MatchString(got) || seen[got] {
+			t.Errorf("the copy has the machine ID %q; want a new one", got)
+		}
+		seen[got] = true
+		if _, err := os.Stat(filepath.Join(root, "var/lib/cloud/instances", string(source))); err == nil {
+			t.Error("the copy has the source's cloud-init state")
+		}
+	}
+}

@@ -71,7 +71,7 @@ func TestHookWithoutBash(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", `PATH=$PWD:$PATH; sh hook; for i in 1 2; do var/lib/cloud/scripts/per-instance/*; done; cat passwd doas.conf`)
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", `PATH=$PWD:$PATH; sh hook; d=var/lib/cloud/scripts/per-instance; for s in $d/* $d/*; do $s; done; cat passwd doas.conf`)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "adam:x:1:1::/:/bin/bash\nada:x:2:2::/:/bin/sh\n\npermit nopass ada\n" {
 		t.Errorf("got %q, %v; want /bin/sh and one doas rule for ada", out, err)
