@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -33,6 +34,12 @@ func (ps *Manager) Load(ctx context.Context) error {
 		ps.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "CPU time counters not loaded; running guests may be counted twice", cluster.ErrAttr(err))
 	}
 	ps.cluster.CPUTime.Load(runs)
+	for _, r := range slices.Backward(runs) {
+		if r.Sandbox == lastWrite {
+			ps.cluster.Quotas.CountSince(r.At)
+			break
+		}
+	}
 	return nil
 }
 

@@ -24,9 +24,13 @@ type UsageRecords interface {
 }
 
 const (
-	// sampleInterval is how often usage is stored, and so the most that a crash can lose. It divides types.UsageStep, so no sample crosses
-	// a step.
+	// sampleInterval is how often constant usage is stored. After a crash, the next server counts it from the last write. The interval
+	// divides types.UsageStep, so no sample crosses a step.
 	sampleInterval = time.Minute
+	// changeInterval is how soon usage is stored after it has changed.
+	changeInterval = time.Second
+	// lastWrite is the sandbox ID of a CountedRun whose At is the time up to which usage is stored. No sandbox has it.
+	lastWrite types.SandboxID = "last-write"
 	// finalWriteTimeout limits the last write when the server stops.
 	finalWriteTimeout = 5 * time.Second
 	// maxUsage limits the entries in one response.
@@ -41,7 +45,11 @@ func (ps *Manager) Run(ctx context.Context) {
 	ps.sampler.mu.Lock()
 	ps.sampler.since = time.Now()
 	ps.sampler.mu.Unlock()
-	for retry.Wait(ctx, time.Until(time.Now().Truncate(sampleInterval).Add(sampleInterval))) && ctx.Err() == nil {
+	for last := time.Now(); retry.Wait(ctx, time.Until(time.Now().Truncate(changeInterval).Add(changeInterval))) && ctx.Err() == nil; {
+		if !ps.cluster.Quotas.Changed() && time.Now().Truncate(sampleInterval).Equal(last.Truncate(sampleInterval)) {
+			continue
+		}
+		last = time.Now()
 		if err := ps.FlushUsage(ctx); err != nil {
 			ps.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "project usage not stored; will retry", cluster.ErrAttr(err))
 		}
@@ -52,7 +60,7 @@ func (ps *Manager) Run(ctx context.Context) {
 }
 
 // maxPending limits the batches that are buffered while writes fail.
-const maxPending = 10_000
+const maxPending = 100_000
 
 // sampler has the usage that is not stored yet. mu is held while it is written, so that the batches stay in order.
 type sampler struct {
@@ -71,7 +79,11 @@ func (ps *Manager) FlushUsage(ctx context.Context) error {
 		return nil // Run has not started
 	}
 	now := time.Now()
-	s.pending = append(s.pending, batches(ps.cluster.Quotas.Read(), ps.cluster.CPUTime.Read(now), s.since.UTC())...)
+	next := batches(ps.cluster.Quotas.Read(), ps.cluster.CPUTime.Read(now), s.since.UTC())
+	if len(next) > 0 { // in the first batch, so that a crash between two counts nothing twice
+		next[0].Runs = append(next[0].Runs, types.CountedRun{GuestRun: types.GuestRun{Sandbox: lastWrite}, At: now.UTC()})
+	}
+	s.pending = append(s.pending, next...)
 	s.pending, s.since = s.pending[max(0, len(s.pending)-maxPending):], now
 	for ; len(s.pending) > 0; s.pending = s.pending[1:] {
 		if err := ps.usage.AddUsage(ctx, s.pending[0]); err != nil {

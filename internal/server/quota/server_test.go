@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -316,7 +317,7 @@ func TestAbandonedCreate(t *testing.T) {
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 }
 
-// TestUsageIsStored checks that usage is stored every minute, and that failed writes are retried.
+// TestUsageIsStored checks that usage is stored after a change and every minute, and that failed writes are retried.
 func TestUsageIsStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, nil)
@@ -332,8 +333,57 @@ func TestUsageIsStored(t *testing.T) {
 		for _, u := range all {
 			sum.Sandboxes, sum.CPU, sum.Made = sum.Sandboxes+u.Sandboxes, sum.CPU+u.CPU, sum.Made+u.Made
 		}
-		if err != nil || len(all) != 2 || sum.Sandboxes != 119 || sum.CPU != 238 || sum.Made != 1 {
-			t.Errorf("%+v, %v; want 119 s of a 2-CPU sandbox, in two entries", all, err)
+		if err != nil || len(all) != 3 || sum.Sandboxes != 119 || sum.CPU != 238 || sum.Made != 1 {
+			t.Errorf("%+v, %v; want 119 s of a 2-CPU sandbox, in three entries", all, err)
 		}
 	})
+}
+
+// TestUsageSurvivesACrash checks that the next server counts the time since the last write, and that only once.
+func TestUsageSurvivesACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &crashingUsage{}
+		c := servertest.NewCluster(t, func(cfg *server.Config) { store.UsageRecords, cfg.Usage = cfg.Usage, store })
+		ctx, stop := context.WithCancel(t.Context())
+		go c.Projects.Run(ctx)
+		servertest.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + time.Second)))
+		servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
+		short := servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
+		servertest.Sleep(10 * time.Second)
+		if err := c.Sandboxes.Kill(ctx, short.ID); err != nil {
+			t.Fatal(err)
+		}
+		servertest.Sleep(30 * time.Second)
+		store.crashed.Store(true)
+		stop()
+		servertest.Sleep(3 * time.Second)
+
+		c.Restart(t, nil)
+		servertest.Run(t, c)
+		servertest.Sleep(2 * time.Second)
+		c.Join(t, c.Node)
+		servertest.Sleep(74 * time.Second)
+		all, err := c.Projects.Usage(t.Context(), types.UsageStep, time.Time{}, time.Time{})
+		sum := types.Usage{}
+		for _, u := range all {
+			sum.Sandboxes, sum.CPU, sum.Made = sum.Sandboxes+u.Sandboxes, sum.CPU+u.CPU, sum.Made+u.Made
+		}
+		if err != nil || sum.Sandboxes != 129 || sum.CPU != 258 || sum.Made != 2 {
+			t.Errorf("%+v, %v; want 119 s and 10 s of two 2-CPU sandboxes", sum, err)
+		}
+	})
+}
+
+// crashingUsage rejects the final write, which a crashed server does not make.
+type crashingUsage struct {
+	projects.UsageRecords
+
+	crashed atomic.Bool
+}
+
+func (u *crashingUsage) AddUsage(ctx context.Context, b types.UsageBatch) error {
+	if u.crashed.Load() {
+		return servertest.ErrInternal
+	}
+	return u.UsageRecords.AddUsage(ctx, b)
 }

@@ -16,6 +16,8 @@ type Tracker struct {
 	sandboxes  map[types.SandboxID]sandboxUsage // the sandboxes that use quota
 	unresolved map[request]*Reservation         // reservations of creates whose responses were lost
 	reserves   map[string]reserve               // capacity set aside in advance, by name
+	gap        gap
+	changed    bool // see Changed
 }
 
 // request identifies an idempotent create.
@@ -186,6 +188,7 @@ func (b *Tracker) Observe(box *types.Sandbox) {
 	if had {
 		next.user = was.user
 	}
+	b.countGap(box, was, next)
 	b.setUsage(box.ID, next)
 	for _, a := range b.accounts(next.project, next.user) {
 		switch {
@@ -220,6 +223,7 @@ func levelOf(s types.SandboxState, before level) level {
 // setUsage replaces a sandbox's usage. Its project and user must not change. It requires mu.
 func (b *Tracker) setUsage(id types.SandboxID, next sandboxUsage) {
 	was := b.sandboxes[id]
+	b.changed = b.changed || next.indexed() != was.indexed()
 	for _, a := range b.accounts(next.project, next.user) {
 		a.used = a.used.Sub(was.use()).Add(next.use())
 		a.meter.change(next.indexed().Sub(was.indexed()))

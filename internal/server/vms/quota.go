@@ -91,7 +91,8 @@ func (vs *Manager) countVM(f *nodeVM) {
 	}
 	rec, _ := vs.cfg.Records.VMOf(f.vm.ID) // nodes do not know the owner
 	vs.cluster.Quotas.Observe(&types.Sandbox{
-		ID: types.SandboxID(f.vm.ID), Project: f.vm.Project, State: state, Resources: sizeWith(&f.vm, f.snapshots), Metadata: map[string]string{types.KeyUser: vs.owner(&rec)},
+		ID: types.SandboxID(f.vm.ID), Project: f.vm.Project, State: state, Resources: sizeWith(&f.vm, f.snapshots), StartedAt: rec.CreatedAt,
+		Metadata: map[string]string{types.KeyUser: vs.owner(&rec)},
 	})
 }
 
