@@ -76,3 +76,28 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await expect(page.getByText(`VM ${name} deleted`)).toBeVisible()
 })
+
+// Only a restore creates orphans, so this test supplies them.
+test('vms: recovers one orphan and deletes another', async ({ page }) => {
+  let orphans = ['lost', 'junk'].map(name => ({ id: `vm-${name}`, name, project: 'default', state: 'stopped', disk_bytes: 1 << 30 }))
+  const changes: string[] = []
+  await page.route('**/v1/orphans/vms', route => route.fulfill({ json: orphans }))
+  await page.route('**/v1/orphans/vms/**', (route, request) => {
+    changes.push(`${request.method()} ${new URL(request.url()).pathname} ${request.postData() ?? ''}`)
+    orphans = orphans.filter(vm => !request.url().includes(vm.id))
+    return route.fulfill({ json: { name: 'found' } })
+  })
+  const dialog = page.getByRole('dialog')
+  await page.goto('vms')
+  await page.getByText('Orphaned (2)').click()
+  await expect(row(page, 'lost')).toBeVisible()
+  await checkAppearance(page, 'vms-orphans')
+  await row(page, 'lost').getByRole('button', { name: 'Recover' }).click()
+  await dialog.getByLabel('Name').fill('found')
+  await dialog.getByRole('button', { name: 'Recover' }).click()
+  await expect(page.getByText('Orphaned (1)')).toBeVisible()
+  await row(page, 'junk').getByRole('button', { name: 'Delete' }).click()
+  await dialog.getByRole('button', { name: 'Delete' }).click()
+  await expect(page.getByText(/^Orphaned/)).toBeHidden()
+  expect(changes).toEqual(['POST /v1/orphans/vms/vm-lost/recover {"name":"found"}', 'DELETE /v1/orphans/vms/vm-junk '])
+})

@@ -75,6 +75,12 @@ export const vms = queryOptions({
   refetchInterval: ({ state }) => (state.data?.some(settling) || isTransient(state.error)) && 5000,
 })
 
+export const orphanVMs = queryOptions({
+  queryKey: ['vms', 'orphans', 'list'],
+  queryFn: ({ signal }) => unwrap(api.GET('/v1/orphans/vms', { signal })),
+  staleTime: 0, // no event announces an orphan
+})
+
 export const vm = (id: string) =>
   queryOptions({
     queryKey: ['vms', id],

@@ -5,11 +5,12 @@ import { Link, useNavigate } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { usePermissions } from '../api/me'
 import { useNodeNames } from '../api/names'
-import { vms } from '../api/queries'
+import { orphanVMs, vms } from '../api/queries'
 import { RelativeTime } from '../parts/age'
 import { size } from '../parts/format'
 import { Listing } from '../parts/listing'
 import { Empty } from '../parts/message'
+import { Page } from '../parts/page'
 import type { Column } from '../parts/table'
 import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
@@ -19,6 +20,7 @@ import { Screens } from './vm/screens'
 import { VMState } from './vm/state'
 
 const NewVM = lazy(() => import('./vm/new'))
+const Orphans = lazy(() => import('./vm/orphans'))
 
 export function VMs() {
   const search = usePageSearch()
@@ -26,6 +28,7 @@ export function VMs() {
   const can = usePermissions()
   const node = useNodeNames()
   const found = useQuery(vms)
+  const orphans = useQuery({ ...orphanVMs, enabled: can.operateCluster }).data ?? []
   const open = (what: string | undefined) => void navigate({ to: '.', search: (old: object) => ({ ...old, new: what }) } as never)
   const columns: Column<VM>[] = [
     { name: t.vms.name, cell: item => item.name, order: item => item.name },
@@ -65,6 +68,27 @@ export function VMs() {
     },
   ]
   const screens = search.tab === 'screens'
+  const orphaned = search.tab === 'orphans' && orphans.length > 0
+  const views = (
+    <Choices
+      name={t.vms.view}
+      field="tab"
+      chosen={orphaned ? 'orphans' : screens ? 'screens' : ''}
+      of={[
+        { value: '', name: t.vms.list },
+        { value: 'screens', name: t.vms.screens },
+        ...(orphans.length > 0 ? [{ value: 'orphans', name: `${t.vms.orphans} (${orphans.length})` }] : []),
+      ]}
+    />
+  )
+  if (orphaned)
+    return (
+      <Page title={t.vms.title} below={views}>
+        <Suspense>
+          <Orphans of={orphans} />
+        </Suspense>
+      </Page>
+    )
   return (
     <Listing
       title={t.vms.title}
@@ -85,15 +109,7 @@ export function VMs() {
       keep={item => (!search.state || item.state === search.state) && (!search.node || item.node_id === search.node)}
       filters={
         <>
-          <Choices
-            name={t.vms.view}
-            field="tab"
-            chosen={screens ? 'screens' : ''}
-            of={[
-              { value: '', name: t.vms.list },
-              { value: 'screens', name: t.vms.screens },
-            ]}
-          />
+          {views}
           {search.state && (
             <Link to="." search={(old: object) => ({ ...old, state: undefined })} className="label" title={t.parts.clear}>
               {t.parts.states[search.state]} ×
