@@ -13,14 +13,17 @@ import (
 type HandOutResult struct {
 	Participant string `json:"participant"`
 	Name        string `json:"name,omitempty"`
-	// Error is empty if the participant received the file.
+	// Pending means that the participant has not joined, and receives the file on joining.
+	Pending bool `json:"pending,omitempty"`
+	// Error is empty if the participant received the file, or will.
 	Error string `json:"error,omitempty"`
 }
 
 // CollectProblemsFile is the file in a collected archive that lists what is missing. A complete archive has none.
 const CollectProblemsFile = "PROBLEMS.txt"
 
-// HandOutFile writes a file to the sandbox or VM of every participant who has joined. A relative path starts at the home directory.
+// HandOutFile writes a file to the sandbox or VM of every participant, including those who join later. A relative path starts at the
+// home directory.
 func (c *Client) HandOutFile(ctx context.Context, ref, path string, content io.Reader) ([]HandOutResult, error) {
 	req, err := c.request(ctx, http.MethodPut, withQuery(workshopPath(ref)+"/work", url.Values{"path": {path}}), nil)
 	if err != nil {

@@ -225,7 +225,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
-	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, SpoolDir: cfg.Dir})
+	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
@@ -241,7 +241,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 }
 
 func (s *Server) setUpVMs(cfg *Config, keySecret []byte) {
-	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
+	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Workshops: cfg.Workshops, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
 	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
 }
 

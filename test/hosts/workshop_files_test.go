@@ -40,7 +40,7 @@ func TestWorkshopFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(1, "delivered", "workshop hand-out lab --to work/", filepath.Join(dir, "task.txt"))
+	run(0, "on joining", "workshop hand-out lab --to work/", filepath.Join(dir, "task.txt"))
 	if again, err := alma.RestartOwnSeat(ctx, made.ID); err != nil || again.Machine != seat.Machine || again.State != "running" {
 		t.Fatalf("restart: %+v, %v", again, err)
 	}

@@ -24,8 +24,9 @@ func (wc commands) handOut() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "hand-out NAME FILE",
 		Short: "Copy a file to every participant",
-		Long: "Copy a file to the sandbox or VM of every participant who has joined, replacing a file of that name.\n\n" +
-			"The command fails if a participant did not receive the file.",
+		Long: "Copy a file to the sandbox or VM of every participant, replacing a file of that name.\n\n" +
+			"The server stores the file for participants who join later or reset their sandbox or VM.\n" +
+			"The command fails if a participant who has joined did not receive the file.",
 		Example: "  cloister workshop hand-out python task.py\n  cloister workshop hand-out python data.csv --to work/",
 		Args:    command.Exactly(2, "a workshop and a file"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -59,7 +60,11 @@ func (wc commands) printDeliveries(all []client.HandOutResult) error {
 	err := wc.Print(all, func(w io.Writer) {
 		command.Row(w, "PARTICIPANT", "NAME", "RESULT")
 		for _, one := range all {
-			command.Row(w, one.Participant, command.OrDash(one.Name), cmp.Or(one.Error, "delivered"))
+			result := cmp.Or(one.Error, "delivered")
+			if one.Pending {
+				result = "on joining"
+			}
+			command.Row(w, one.Participant, command.OrDash(one.Name), result)
 		}
 	})
 	if err == nil && slices.ContainsFunc(all, func(one client.HandOutResult) bool { return one.Error != "" }) {

@@ -37,6 +37,8 @@ type Workshop struct {
 	Grace    time.Duration `json:"grace"`
 	// Instructions are Markdown.
 	Instructions string `json:"instructions,omitempty"`
+	// Files were handed out. Each new sandbox or VM receives them.
+	Files []WorkshopFile `json:"files,omitempty"`
 	// Link is the hash of the shared join link's token; empty if participants are invited individually.
 	Link string `json:"link,omitempty"`
 	// LinkBy is who issued Link; nil in records of version 0.2.
@@ -67,6 +69,15 @@ type Participant struct {
 	JoinedAt time.Time `json:"joined_at,omitzero"`
 	// Password is the console password of the participant's VM.
 	Password string `json:"password,omitempty"`
+	// NeedsFiles means that Machine is new, and has not received the workshop's files yet.
+	NeedsFiles bool `json:"needs_files,omitempty"`
+}
+
+// WorkshopFile is a file that was handed out. The servers store its content with the disk images.
+type WorkshopFile struct {
+	Path   string `json:"path"`
+	Digest string `json:"digest"`
+	Bytes  int64  `json:"bytes"`
 }
 
 const workshopPrefix = "ws"

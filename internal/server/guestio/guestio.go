@@ -138,3 +138,6 @@ type agentError struct {
 
 func (e *agentError) Error() string { return e.text }
 func (e *agentError) Unwrap() error { return e.kind }
+
+// IsRejected reports whether an error is the agent's response, and not a failure to reach it.
+func IsRejected(err error) bool { return errors.As(err, new(*agentError)) }

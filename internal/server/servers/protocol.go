@@ -105,7 +105,7 @@ func (m *Manager) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(heartbeatResponse{Images: m.wantedImages()}) // the standby retries
 }
 
-// wantedImages returns the sorted digests of the disk images that are being imported, or that an image or a VM needs.
+// wantedImages returns the sorted digests of the disk images that are being imported, or that an image, a VM or a workshop needs.
 func (m *Manager) wantedImages() []string {
 	all := m.cfg.Leader.Standby.images.Offered() // first, because an import withdraws its offer after it has stored the record
 	for _, im := range m.cfg.Store.DiskImages() {
@@ -113,6 +113,11 @@ func (m *Manager) wantedImages() []string {
 	}
 	for _, vm := range m.cfg.Store.VMs() {
 		all = append(all, vm.Images()...)
+	}
+	for _, w := range m.cfg.Store.Workshops() {
+		for _, f := range w.Files {
+			all = append(all, f.Digest)
+		}
 	}
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(digest string) bool { return digest == "" || digest == types.BlankImage })

@@ -3,9 +3,7 @@ package workshop
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -19,53 +17,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/workshop/collect"
 )
 
-const (
-	// maxHandOut limits a file that is handed out, in bytes.
-	maxHandOut = 256 << 20
-	// guestTimeout limits the wait for one guest to boot, and then one transfer.
-	guestTimeout = 10 * time.Minute
-)
+// guestTimeout limits the wait for one guest to boot, and then one transfer.
+const guestTimeout = 10 * time.Minute
 
-// Delivery is the outcome of a hand-out for one participant.
+// Delivery is the outcome of a transfer for one participant.
 type Delivery struct {
 	Participant types.Participant
 	Err         error
-}
-
-// HandOut writes a file to the machine of every participant. Errors: ErrNotFound, ErrInvalid.
-func (ws *Manager) HandOut(ctx context.Context, ref, file string, content io.Reader) ([]Delivery, error) {
-	w, err := ws.Get(ctx, ref)
-	if err != nil {
-		return nil, err
-	}
-	if file == "" || strings.HasSuffix(file, "/") {
-		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md", file)
-	}
-	release, err := ws.transfers.Acquire(ctx, types.SandboxID("project/"+w.Project.String())) // limits a project to one spooled file
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	spool, err := os.CreateTemp(ws.cfg.SpoolDir, ".handout-")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = spool.Close() }() // frees its space
-	if err := os.Remove(spool.Name()); err != nil {
-		return nil, err
-	}
-	size, err := io.Copy(spool, io.LimitReader(content, maxHandOut+1))
-	if err != nil {
-		return nil, fmt.Errorf("receive the file: %w", err)
-	}
-	if size > maxHandOut {
-		return nil, errdefs.Invalidf("the file is larger than %s; put it in the image or template instead", types.FormatBytes(maxHandOut))
-	}
-	return ws.eachGuest(ctx, &w, func(_ *types.Participant, g *guestio.Guest) error {
-		ctx, cancel := context.WithTimeout(ctx, guestTimeout)
-		defer cancel()
-		return g.Write(ctx, file, io.NewSectionReader(spool, 0, size), size)
-	}), nil
 }
 
 // Collect writes a zip archive of a path, with a folder for each of w's participants. The archive lists what could not be read.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -49,8 +50,10 @@ func due(w *types.Workshop, now time.Time) step {
 	return wait
 }
 
-// Run enforces the deadlines until ctx is canceled.
+// Run enforces the deadlines and delivers files until ctx is canceled.
 func (ws *Manager) Run(ctx context.Context) {
+	var deliveries sync.WaitGroup
+	defer deliveries.Wait()
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for {
@@ -58,6 +61,7 @@ func (ws *Manager) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
+			ws.DeliverFiles(ctx, &deliveries)
 			ws.EnforceDeadlines(ctx, now)
 		}
 	}
@@ -170,7 +174,7 @@ func (ws *Manager) End(ctx context.Context, ref string) error {
 	}
 	ws.cluster.Quotas.Release(w.ID)
 	ws.emit(ctx, "workshop_ended", &w, "deleted with its sandboxes or VMs")
-	return nil
+	return ws.deleteUnused(w.Files)
 }
 
 // sweep kills a workshop's sandboxes that no participant's record names, which a server crash can leave behind.

@@ -186,10 +186,13 @@ func (ws *Manager) createMachine(ctx context.Context, w *types.Workshop, p *type
 	if joined {
 		ws.emit(ctx, "workshop_joined", w, "has a new participant in seat "+p.ID)
 	}
+	if p.NeedsFiles {
+		ws.deliver(ctx, w, p)
+	}
 	return nil
 }
 
-// put changes a participant's record.
+// put records a participant's new machine, or that there is none.
 func (ws *Manager) put(ctx context.Context, w *types.Workshop, p *types.Participant) error {
 	return ws.update(ctx, w, func(w *types.Workshop) error {
 		i, err := indexOf(w, p.ID)
@@ -197,6 +200,7 @@ func (ws *Manager) put(ctx context.Context, w *types.Workshop, p *types.Particip
 			return err
 		}
 		p.Token, p.TokenBy = w.Participants[i].Token, w.Participants[i].TokenBy // the token may have been replaced in the meantime
+		p.NeedsFiles = p.Machine != "" && len(w.Files) > 0
 		w.Participants[i] = *p
 		return nil
 	})

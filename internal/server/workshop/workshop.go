@@ -31,6 +31,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
+	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 )
 
 // Records stores workshop records.
@@ -48,8 +49,8 @@ type Config struct {
 	Control   *sandboxes.Manager
 	VMs       *vms.Manager
 	Guests    *guestio.Connector
-	// SpoolDir stores a file while it is handed out.
-	SpoolDir string
+	// Files stores the files that are handed out.
+	Files *vmimages.Manager
 }
 
 // Manager manages the workshops of all projects.
@@ -64,6 +65,8 @@ type Manager struct {
 	// readers counts the file transfers of each machine. The machine's lock in transfers guards its entry.
 	readers   sync.Map
 	transfers *cluster.Locks
+	// delivering has the machines to which DeliverFiles is writing.
+	delivering sync.Map
 }
 
 // New returns the workshop manager of a cluster, and reserves quota for the free seats.

@@ -2902,7 +2902,7 @@ export interface paths {
          * @description After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.
          */
         get: operations["collectFiles"];
-        /** Write a file to the sandbox or VM of every participant who has joined. */
+        /** Write a file to the sandbox or VM of every participant, including those who join later. */
         put: operations["handOutFile"];
         post?: never;
         delete?: never;
@@ -3876,10 +3876,12 @@ export interface components {
         };
         /** @description The outcome of a hand-out for one participant. */
         HandOutResult: {
-            /** @description Absent if the participant received the file. */
+            /** @description Absent if the participant received the file, or will. */
             error?: string;
             name?: string;
             participant: string;
+            /** @description The participant has not joined, and receives the file on joining. */
+            pending?: boolean;
         };
         /** @description A request to build a built-in template. */
         InstallTemplate: {

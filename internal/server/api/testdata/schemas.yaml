@@ -477,7 +477,8 @@ GuestSettings:
 
 HandOutResult:
   _: The outcome of a hand-out for one participant.
-  error: Absent if the participant received the file.
+  pending: The participant has not joined, and receives the file on joining.
+  error: Absent if the participant received the file, or will.
 
 InstallTemplate:
   _: A request to build a built-in template.

@@ -81,7 +81,7 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "PUT", Path: "/v1/workshops/{id}/work", Handle: h.handOut, Permission: rbac.UseProject, Flags: httpio.Streams,
 			AlsoRequires: rbac.Action{Verb: "use", Resource: "workshops"},
-			ID:           "handOutFile", Summary: "Write a file to the sandbox or VM of every participant who has joined.",
+			ID:           "handOutFile", Summary: "Write a file to the sandbox or VM of every participant, including those who join later.",
 			Params:  []httpio.Param{workshopParam, httpio.QueryParam[string]("path", "File path. A relative path starts at the home directory.").Require()},
 			Request: httpio.RawBody().OrEmpty(), Responses: httpio.OK[[]client.HandOutResult](), Errors: []int{400, 404},
 		},

@@ -20,7 +20,7 @@ func (h *workshopHandler) handOut(w http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 	return httpio.JSON(w, http.StatusOK, each(all, func(d workshop.Delivery) client.HandOutResult {
-		out := client.HandOutResult{Participant: d.Participant.ID, Name: cmp.Or(d.Participant.Name, d.Participant.Mail)}
+		out := client.HandOutResult{Participant: d.Participant.ID, Name: cmp.Or(d.Participant.Name, d.Participant.Mail), Pending: d.Participant.Machine == ""}
 		if d.Err != nil {
 			out.Error = httpio.Message(d.Err)
 		}

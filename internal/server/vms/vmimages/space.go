@@ -92,10 +92,10 @@ type file struct {
 	digest  string
 }
 
-// recount updates the quotas with the files that each project uses. A file counts once per project, for as long as an image or a VM needs it.
+// recount updates the quotas with the files that each project uses. A file counts once per project, for as long as a record needs it.
 // It requires mu.
 func (im *Manager) recount() {
-	next := make(map[file]int64)
+	next := im.workshopFiles()
 	for _, i := range im.cfg.Records.DiskImages() {
 		next[file{i.Project, i.Digest}] = i.Bytes
 	}

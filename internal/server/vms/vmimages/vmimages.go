@@ -1,7 +1,7 @@
 // Package vmimages imports and stores the disk images from which VMs are created.
 //
-// Image files are immutable and named by their digest, so images of several projects can share one file. A file is deleted when no image or
-// VM uses it. mu is held while files are added or deleted.
+// Image files are immutable and named by their digest, so images of several projects can share one file. A file is deleted when no image,
+// VM or workshop uses it. mu is held while files are added or deleted.
 package vmimages
 
 import (
@@ -62,6 +62,8 @@ type Replicate func(ctx context.Context, digest, path string) (release func(), e
 type Config struct {
 	Records Records
 	Uploads uploads
+	// Workshops may be nil. Their files are stored here too, so that they are replicated and count in quotas.
+	Workshops interface{ Workshops() []types.Workshop }
 	// Dir is the directory of the image files.
 	Dir string
 	// Outbound restricts the URLs that callers other than cluster administrators may import from.
@@ -219,32 +221,42 @@ func (im *Manager) importFile(ctx context.Context, out *types.DiskImage, path st
 	if err == nil {
 		im.detectBoot(ctx, plain, out)
 	}
-	if err == nil && im.cfg.Replicate != nil {
-		var release func()
-		if release, err = im.cfg.Replicate(ctx, out.Digest, plain); err == nil {
-			defer release()
-		}
+	if err == nil {
+		err = space.store(ctx, plain, file{out.Project, out.Digest}, out.Bytes, func() error { return im.cfg.Records.CreateDiskImage(ctx, *out) })
 	}
 	if err != nil {
 		return fmt.Errorf("image %s: %w", out.Name, err)
 	}
+	im.emit(ctx, "image_created", out, "created")
+	return nil
+}
+
+// store replicates the file at path and adds it to the directory. It then calls record, which must store a record that names the file.
+func (s *scratch) store(ctx context.Context, path string, f file, size int64, record func() error) error {
+	im := s.images
+	if im.cfg.Replicate != nil {
+		release, err := im.cfg.Replicate(ctx, f.digest, path)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	space.release() // the image replaces the temporary files in the quota
-	if err := space.count(out.Bytes - im.counted[file{out.Project, out.Digest}]); err != nil {
-		return fmt.Errorf("image %s: %w", out.Name, err)
+	s.release() // the file replaces the temporary ones in the quota
+	if err := s.count(size - im.counted[f]); err != nil {
+		return err
 	}
-	if err := im.link(plain, out.Digest); err != nil {
-		return fmt.Errorf("store image %s: %w", out.Name, err)
+	if err := im.link(path, f.digest); err != nil {
+		return fmt.Errorf("store the file: %w", err)
 	}
-	if err := im.cfg.Records.CreateDiskImage(ctx, *out); errors.Is(err, store.ErrUnconfirmed) {
+	if err := record(); errors.Is(err, store.ErrUnconfirmed) {
 		return err // the record may name the file
 	} else if err != nil {
-		return errors.Join(err, im.drop(out.Digest))
+		return errors.Join(err, im.drop(f.digest))
 	}
 	im.recount()
-	space.release()
-	im.emit(ctx, "image_created", out, "created")
+	s.release()
 	return nil
 }
 
@@ -299,7 +311,7 @@ func (im *Manager) link(from, digest string) error {
 	return durable.SyncDir(im.cfg.Dir)
 }
 
-// DeleteIfUnused deletes image files unless an image or a VM still uses them.
+// DeleteIfUnused deletes image files unless an image, a VM or a workshop still uses them.
 func (im *Manager) DeleteIfUnused(digests ...string) (err error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
@@ -314,6 +326,9 @@ func (im *Manager) DeleteIfUnused(digests ...string) (err error) {
 func (im *Manager) drop(digest string) error {
 	needed := slices.ContainsFunc(im.cfg.Records.DiskImages(), func(o types.DiskImage) bool { return o.Digest == digest }) ||
 		slices.ContainsFunc(im.cfg.Records.VMs(), func(v types.VM) bool { return slices.Contains(v.Images(), digest) })
+	for f := range im.workshopFiles() {
+		needed = needed || f.digest == digest
+	}
 	if needed {
 		return nil
 	}

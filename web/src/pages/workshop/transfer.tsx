@@ -47,7 +47,7 @@ export function HandOut({ workshop, close }: Props) {
         const url = workURL(workshop, path.endsWith('/') ? path + name : path)
         return (await put(url, file.current, work.signal, part => work.onProgress(t.workshops.delivering, part))) as Result[]
       }}
-      done={all => t.workshops.delivered(all.filter(item => !item.error).length, all.length)}
+      done={all => t.workshops.delivered(all.filter(item => !item.error && !item.pending).length, all.length)}
       after={all => {
         const failed = all.filter(item => item.error)
         setMissed(failed)

@@ -1,0 +1,168 @@
+package workshop
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/guestio"
+)
+
+// The limits of a workshop's files. maxHandOut and maxPath are in bytes.
+const (
+	maxHandOut = 256 << 20
+	maxPath    = 1024
+	maxFiles   = 100
+)
+
+// HandOut writes a file to the machine of every participant, and stores it for the machines that are created later. The Delivery of a
+// participant without a machine has no error. Errors: ErrNotFound, ErrInvalid, ErrExhausted.
+func (ws *Manager) HandOut(ctx context.Context, ref, path string, content io.Reader) ([]Delivery, error) {
+	w, err := ws.Get(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	if path == "" || strings.HasSuffix(path, "/") || len(path) > maxPath {
+		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md, of at most %d bytes", path, maxPath)
+	}
+	ctx = types.InProject(ctx, w.Project)
+	release, err := ws.transfers.Acquire(ctx, types.SandboxID("project/"+w.Project.String())) // limits a project to one upload
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	file := types.WorkshopFile{Path: path}
+	if err := ws.storeFile(ctx, &w, &file, content); err != nil {
+		return nil, err
+	}
+	all := ws.eachGuest(ctx, &w, func(p *types.Participant, g *guestio.Guest) error {
+		// Earlier files go first, so that none of them overwrites this one.
+		if err := ws.writeMissing(ctx, w.ID, p, g); err != nil {
+			return err
+		}
+		return ws.writeFile(ctx, g, file)
+	})
+	for i := range all {
+		if all[i].Participant.Machine == "" {
+			all[i].Err = nil
+		}
+	}
+	return all, nil
+}
+
+// storeFile adds a file to a workshop, and deletes the one that it replaces. It sets the file's digest and size.
+func (ws *Manager) storeFile(ctx context.Context, w *types.Workshop, file *types.WorkshopFile, content io.Reader) error {
+	var before []types.WorkshopFile
+	err := ws.cfg.Files.StoreFile(ctx, io.LimitReader(content, maxHandOut+1), func(digest string, size int64) error {
+		if file.Digest, file.Bytes = digest, size; size > maxHandOut {
+			return errdefs.Invalidf("the file is larger than %s; put it in the image or template instead", types.FormatBytes(maxHandOut))
+		}
+		return ws.update(ctx, w, func(w *types.Workshop) error {
+			before = w.Files
+			w.Files = append(slices.DeleteFunc(slices.Clone(before), func(f types.WorkshopFile) bool { return f.Path == file.Path }), *file)
+			if len(w.Files) > maxFiles {
+				return errdefs.Invalidf("workshop %s has reached the limit of %d files; replace one of them with an archive", w.Name, maxFiles)
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return ws.deleteUnused(before)
+}
+
+func (ws *Manager) deleteUnused(files []types.WorkshopFile) error {
+	if len(files) == 0 {
+		return nil
+	}
+	digests := make([]string, len(files))
+	for i, f := range files {
+		digests[i] = f.Digest
+	}
+	return ws.cfg.Files.DeleteIfUnused(digests...)
+}
+
+// errFileMissing means that the server lacks a file's content, as after a restore without disk images.
+var errFileMissing = errors.New("the file is missing on the server; hand it out again")
+
+func (ws *Manager) writeFile(ctx context.Context, g *guestio.Guest, f types.WorkshopFile) error {
+	content, err := ws.cfg.Files.Open(f.Digest)
+	if errors.Is(err, errdefs.ErrNotFound) {
+		return errFileMissing
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = content.Close() }() // only read
+	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
+	defer cancel()
+	return g.Write(ctx, f.Path, content, f.Bytes)
+}
+
+// writeMissing writes all files of a workshop to a machine that needs them. It skips a file for which a retry would not help.
+func (ws *Manager) writeMissing(ctx context.Context, workshop string, to *types.Participant, g *guestio.Guest) error {
+	release, err := ws.transfers.Acquire(ctx, types.SandboxID("files/"+to.Machine))
+	if err != nil {
+		return err
+	}
+	defer release()
+	w, p, err := ws.find(ctx, workshop, to.ID)
+	if err != nil || !p.NeedsFiles || p.Machine != to.Machine {
+		return err
+	}
+	for _, f := range w.Files {
+		if err := ws.writeFile(ctx, g, f); guestio.IsRejected(err) || errors.Is(err, errFileMissing) {
+			ws.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "workshop file not delivered", slog.String("workshop", w.Name), slog.String("participant", p.ID),
+				slog.String("path", f.Path), cluster.ErrAttr(err))
+		} else if err != nil {
+			return err
+		}
+	}
+	return ws.update(ctx, &w, func(w *types.Workshop) error {
+		i, err := indexOf(w, p.ID)
+		if err == nil && w.Participants[i].Machine == p.Machine {
+			w.Participants[i].NeedsFiles = false
+		}
+		return err
+	})
+}
+
+// deliver writes the workshop's files to a new machine, if its guest agent is ready. After a failure, DeliverFiles retries.
+func (ws *Manager) deliver(ctx context.Context, w *types.Workshop, p *types.Participant) {
+	if ready, _ := ws.backend(w).ready(ctx, p); !ready { // an error means that it is off or has no agent
+		return
+	}
+	g, err := ws.cfg.Guests.Open(ctx, types.SandboxID(p.Machine), "")
+	if err == nil {
+		defer g.Close()
+		err = ws.writeMissing(ctx, w.ID, p, g)
+	}
+	if err != nil {
+		ws.cluster.Log.LogAttrs(ctx, slog.LevelDebug, "workshop files not delivered; will retry", slog.String("workshop", w.Name), cluster.ErrAttr(err))
+	}
+}
+
+// DeliverFiles starts a delivery in running for each machine that still needs its workshop's files. A slow guest delays no other.
+func (ws *Manager) DeliverFiles(ctx context.Context, running *sync.WaitGroup) {
+	for _, w := range ws.all() {
+		for _, p := range w.Participants {
+			if !p.NeedsFiles || !time.Now().Before(w.Deadline) {
+				continue
+			}
+			if _, busy := ws.delivering.LoadOrStore(p.Machine, true); !busy {
+				running.Go(func() {
+					defer ws.delivering.Delete(p.Machine)
+					ws.deliver(types.InProject(ctx, w.Project), &w, &p)
+				})
+			}
+		}
+	}
+}
