@@ -3726,7 +3726,7 @@ export interface components {
         /** @description A decision on a sandbox's connection or DNS query, or the end of a connection. */
         EgressEntry: {
             address?: string;
-            /** @description Marks the second entry of a connection that was allowed by name, which has the byte counts. */
+            /** @description Marks the second entry of an allowed connection, which has the byte counts. */
             closed?: boolean;
             /** @description The host name that the sandbox sent. */
             name?: string;

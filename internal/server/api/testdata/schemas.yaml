@@ -414,7 +414,7 @@ EgressEntry:
   verdict: {enum: [allowed, denied]}
   rule: The rule that decided. Absent if none matched.
   reason: Explains a denial that no rule caused, or why an allowed connection failed.
-  closed: Marks the second entry of a connection that was allowed by name, which has the byte counts.
+  closed: Marks the second entry of an allowed connection, which has the byte counts.
   skipped: Number of entries before this one that the log's rate limit dropped.
 
 EgressLists:
