@@ -101,6 +101,28 @@ func TestTLS(t *testing.T) {
 			}
 		})
 	}
+
+	// Each client offers its protocols and its first TLS 1.2 cipher suite.
+	for client, tt := range map[string]struct {
+		protos []string
+		suite  uint16
+		want   string
+	}{
+		"httpx":  {[]string{"http/1.1", "h2"}, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "http/1.1"},
+		"undici": {[]string{"http/1.1", "h2"}, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "h2"},
+		"curl":   {[]string{"h2", "http/1.1"}, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "h2"},
+	} {
+		dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "a.sbx.test", NextProtos: tt.protos, CipherSuites: []uint16{tt.suite}}}
+		dialer.Config.RootCAs.AddCert(root)
+		conn, err := dialer.DialContext(t.Context(), "tcp", ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if secured, ok := conn.(*tls.Conn); !ok || secured.ConnectionState().NegotiatedProtocol != tt.want {
+			t.Errorf("%s does not get %s", client, tt.want)
+		}
+		_ = conn.Close()
+	}
 }
 
 func TestCertificateReload(t *testing.T) {
