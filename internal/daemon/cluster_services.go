@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -45,7 +46,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	}
 	c.hub = link.NewHub(link.HubConfig{
 		Self: c.identity.Member(), TLS: c.identity.ServerTLS(), ClientTLS: c.identity.ClientTLS, JoinTLS: c.identity.JoinTLS(), Identify: auth.MemberOf,
-		Join: joins, RPC: calls, Logger: d.log, OnUp: s.linkUp, OnDown: s.linkDown,
+		Join: joins, RPC: calls, Logger: d.log, OnUp: s.linkUp, OnDown: s.linkDown, Origins: memberOrigins{s.store, d.log},
 		OnDuplicate: func(p link.Peer, rejected netip.Addr) { s.noteDuplicate(context.WithoutCancel(ctx), p, rejected) },
 	})
 	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Servers.FenceRoutes(ctl.Routing.NodeRoute)}
@@ -92,6 +93,34 @@ func (s *serverRole) linkUp(p link.Peer) {
 func (s *serverRole) linkDown(p link.Peer) {
 	if p.Role == types.RoleNode {
 		s.Nodes.NodeUnreachable(types.NodeID(p.ID))
+	}
+}
+
+// originTimeout keeps a slow store from delaying a link.
+const originTimeout = time.Second
+
+// memberOrigins stores the addresses of links in the members' records.
+type memberOrigins struct {
+	store *store.Store
+	log   *slog.Logger
+}
+
+// Origin returns the zero value if the record cannot be read.
+func (mo memberOrigins) Origin(ctx context.Context, m types.Member) link.Origin {
+	ctx, cancel := context.WithTimeout(ctx, originTimeout)
+	defer cancel()
+	record, _ := mo.store.Member(ctx, m)
+	host, _ := netip.ParseAddr(record.LinkedFrom)
+	copied, _ := netip.ParseAddr(record.CopyAt)
+	return link.Origin{Host: host, Copy: copied}
+}
+
+// SetOrigin logs a failure.
+func (mo memberOrigins) SetOrigin(ctx context.Context, m types.Member, o link.Origin) {
+	ctx, cancel := context.WithTimeout(ctx, originTimeout)
+	defer cancel()
+	if err := mo.store.SetMemberOrigin(ctx, m, string(o.Host.AppendTo(nil)), string(o.Copy.AppendTo(nil))); err != nil {
+		mo.log.LogAttrs(ctx, slog.LevelDebug, "address of the link not stored", slog.String("member", m.String()), slog.Any("err", err))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
@@ -20,6 +21,21 @@ const pingTimeout = 3 * time.Second
 
 // copyHold is how long a host that was rejected as a copy stays rejected while the original is disconnected, as during its restart.
 const copyHold = 5 * time.Minute
+
+// returnHold is how long after its start a hub reserves an identity for the address that last used it. It exceeds lastRetry.
+const returnHold = 8 * time.Second
+
+// Origin is what outlasts a hub of its knowledge about one member. Either address may be zero.
+type Origin struct {
+	// Host is the address of the member's last link, and Copy that of the last host that was rejected in its favor.
+	Host, Copy netip.Addr
+}
+
+// origins stores each member's Origin. A failure only weakens the checks after a restart, so it is not reported.
+type origins interface {
+	Origin(ctx context.Context, m types.Member) Origin
+	SetOrigin(ctx context.Context, m types.Member, o Origin)
+}
 
 // claim is a member's identity as a host at one address presents it.
 type claim struct {
@@ -34,7 +50,7 @@ type rejection struct {
 }
 
 // rejectDuplicate rejects p if the member's existing link still responds. A member that restarted or lost its connection has closed
-// that link, or cannot be reached over it. Errors: ErrDuplicate.
+// that link, or cannot be reached over it. Errors: ErrDuplicate, and ErrUnavailable while the identity is reserved for another address.
 func (h *Hub) rejectDuplicate(ctx context.Context, p *peer) error {
 	c := claim{p.Member, p.Remote.Addr()}
 	h.mu.Lock()
@@ -51,11 +67,39 @@ func (h *Hub) rejectDuplicate(ctx context.Context, p *peer) error {
 		if !known && h.cfg.OnDuplicate != nil {
 			h.cfg.OnDuplicate(old.Peer, c.from)
 		}
+		if !known && h.cfg.Origins != nil {
+			h.cfg.Origins.SetOrigin(ctx, p.Member, Origin{Host: last.original, Copy: c.from})
+		}
 	case !known || last.original == c.from: // behind one NAT, the address does not tell the hosts apart
+		return h.checkOrigin(ctx, c)
+	}
+	return duplicateError(c, last.original)
+}
+
+// checkOrigin keeps a copy from connecting before the original after a restart or a failover. It records the address of a claim that it
+// accepts.
+func (h *Hub) checkOrigin(ctx context.Context, c claim) error {
+	if h.cfg.Origins == nil {
 		return nil
 	}
+	h.mu.Lock()
+	age := time.Since(h.started)
+	h.mu.Unlock()
+	switch o := h.cfg.Origins.Origin(ctx, c.member); {
+	case o.Host == c.from:
+		return nil
+	case o.Copy == c.from && age < copyHold:
+		return duplicateError(c, o.Host)
+	case o.Host.IsValid() && age < returnHold:
+		return errdefs.Unavailablef("the server has just started, and waits %s for %s to reconnect from its previous address %s", returnHold, c.member, o.Host)
+	}
+	h.cfg.Origins.SetOrigin(ctx, c.member, Origin{Host: c.from})
+	return nil
+}
+
+func duplicateError(c claim, original netip.Addr) error {
 	return fmt.Errorf("%w: %s is connected from %s, and this host at %s is a copy of it; run `cloister leave` on the copy, then join it with a new token",
-		ErrDuplicate, p.Member, last.original, c.from)
+		ErrDuplicate, c.member, original, c.from)
 }
 
 // responds reports whether the other end responds to a ping in time.

@@ -1,6 +1,17 @@
 package link
 
-import "github.com/cloister-dev/cloister/internal/core/types"
+import (
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+// Age makes a hub behave as if it had started earlier by d.
+func Age(h *Hub, d time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.started = h.started.Add(-d)
+}
 
 // Ready reports whether both connections of a link are established.
 func Ready(l *Link) bool { return bothConnected(l.present()) }

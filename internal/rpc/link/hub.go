@@ -47,7 +47,9 @@ type HubConfig struct {
 	// OnDuplicate is called when a second host with the identity of a connected member is first rejected.
 	// It may be nil.
 	OnDuplicate func(connected Peer, rejected netip.Addr)
-	Logger      *slog.Logger
+	// Origins lets the hub recognize a copy that connects first after a restart. It may be nil.
+	Origins origins
+	Logger  *slog.Logger
 }
 
 // Hub is the server's end of all links.
@@ -61,6 +63,8 @@ type Hub struct {
 	clients map[types.Member]*http.Client
 	// rejected are the recent claims of copies.
 	rejected map[claim]rejection
+	// started is when Serve was called.
+	started time.Time
 }
 
 // NewHub returns a hub that Serve runs.
@@ -188,6 +192,9 @@ func (h *Hub) openRaw(ctx context.Context, m types.Member, head Head) (*stream, 
 
 // Serve accepts links and join requests on ln until ctx is canceled. It then closes all connections and waits for their goroutines.
 func (h *Hub) Serve(ctx context.Context, ln net.Listener) error {
+	h.mu.Lock()
+	h.started = time.Now()
+	h.mu.Unlock()
 	joins := newJoins(h.cfg.Join)
 	ctx, cancel := context.WithCancel(ctx)
 	var serving sync.WaitGroup

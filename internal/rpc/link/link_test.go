@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
@@ -67,6 +68,38 @@ func TestDuplicateIsRejected(t *testing.T) {
 	r.wait("the rejection", func() bool { return errors.Is(second.Err(), link.ErrDuplicate) })
 	if got, err := get(t.Context(), r.hub.NodeClient("nodeaa"), ""); err != nil || got != "first for server/" || len(r.down) > 0 {
 		t.Errorf("got %q, %v and %d ended links; want the first host", got, err, len(r.down))
+	}
+	if o := r.Origin(t.Context(), nodeA); !o.Host.IsLoopback() || !o.Copy.IsLoopback() {
+		t.Errorf("stored origin: %+v", o)
+	}
+}
+
+// TestCopyDoesNotConnectFirst has a host dial a new hub before the host that last used its identity. It is admitted only if that host
+// stays away, as after a change of address.
+func TestCopyDoesNotConnectFirst(t *testing.T) {
+	original, own := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("127.0.0.1")
+	for name, tt := range map[string]struct {
+		origin link.Origin
+		err    error
+		hold   time.Duration
+	}{
+		"unknown host": {link.Origin{Host: original}, errdefs.ErrUnavailable, 8 * time.Second},
+		"known copy":   {link.Origin{Host: original, Copy: own}, link.ErrDuplicate, 5 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.link(nodeB, link.Handlers{}) // the hub has started
+			link.Age(r.hub, -time.Hour)
+			r.SetOrigin(t.Context(), nodeA, tt.origin)
+			l := r.unlinked(nodeA, link.Handlers{})
+			run(t, l.Run)
+			r.wait("the rejection", func() bool { return errors.Is(l.Err(), tt.err) })
+			link.Age(r.hub, time.Hour+tt.hold)
+			r.wait("the link", func() bool { return r.hub.Connected(nodeA) })
+			if o := r.Origin(t.Context(), nodeA); o != (link.Origin{Host: own}) {
+				t.Errorf("stored origin: %+v", o)
+			}
+		})
 	}
 }
 

@@ -42,7 +42,16 @@ type rig struct {
 	// up and down receive the hub's link events.
 	up, down chan link.Peer
 	stop     func()
+	origins  sync.Map // of link.Origin by member
 }
+
+func (r *rig) Origin(_ context.Context, m types.Member) link.Origin {
+	stored, _ := r.origins.Load(m)
+	o, _ := stored.(link.Origin)
+	return o
+}
+
+func (r *rig) SetOrigin(_ context.Context, m types.Member, o link.Origin) { r.origins.Store(m, o) }
 
 // caller is a node service whose Get identifies the caller.
 type caller struct {
@@ -85,7 +94,7 @@ func newRig(tb testing.TB) *rig {
 	r.hub = link.NewHub(link.HubConfig{
 		Self: server, TLS: own.ServerTLS(), ClientTLS: own.ClientTLS, JoinTLS: own.JoinTLS(),
 		Join:     http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "joined") }),
-		Identify: auth.MemberOf, RPC: rpcOf("server"), Logger: logger(),
+		Identify: auth.MemberOf, RPC: rpcOf("server"), Logger: logger(), Origins: r,
 		OnUp: func(p link.Peer) { r.up <- p }, OnDown: func(p link.Peer) { r.down <- p },
 	})
 	r.serve("127.0.0.1:0")

@@ -42,6 +42,9 @@ type Member struct {
 	Version  string        `json:"version"`
 	// Address is the HOST:PORT at which other members reach it, or empty if it cannot be dialed.
 	Address string `json:"address,omitempty"`
+	// LinkedFrom is the address of its last link, and CopyAt that of the last host that was rejected as its copy.
+	LinkedFrom string `json:"linked_from,omitempty"`
+	CopyAt     string `json:"copy_at,omitempty"`
 	// Ancestors is the chain of key IDs behind its join token. The last one created the token.
 	Ancestors []string `json:"made_by,omitempty"`
 	// LaunchID is the host's launch ID, unique among current members. It is 0 if the host was not launched.
@@ -158,6 +161,15 @@ func (mr *MemberRecords) RenewMember(ctx context.Context, m types.Member, keyFin
 		*old = mergeCertificates(next, *old, now)
 		return nil
 	})
+}
+
+// SetMemberOrigin records a member's LinkedFrom and CopyAt. Errors: ErrDenied if it is not a current member.
+func (mr *MemberRecords) SetMemberOrigin(ctx context.Context, m types.Member, linkedFrom, copyAt string) error {
+	_, err := mr.updateMember(ctx, m, func(old *Member) error {
+		old.LinkedFrom, old.CopyAt = linkedFrom, copyAt
+		return nil
+	})
+	return err
 }
 
 // updateMember updates a current member by compare-and-swap. change must not rename it.

@@ -117,6 +117,8 @@ func TestClonedNode(t *testing.T) {
 	}
 	n1.ok("cloister down")
 	clone.ok("cloister down; cloister resume", "two hosts have the same identity")
+	srv.ok("cloister down; cloister resume")
+	clone.ok("cloister down; cloister resume", "two hosts have the same identity")
 	n1.ok("cloister resume")
 	clone.ok("cloister leave", "the other host remains in cluster")
 	clone.ok(join + " --detach" + flags)
