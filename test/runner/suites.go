@@ -51,7 +51,7 @@ const emulationWeight = 2
 
 // suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
 func suites() []suite {
-	return slices.Concat(defaultSuites(), slowSuites(), productionSuites(), classSuites(), fullSuites(), templateSuites())
+	return slices.Concat(defaultSuites(), slowSuites(), productionSuites(), classSuites(), fullSuites(), limitSuites(), templateSuites())
 }
 
 func defaultSuites() []suite {
@@ -183,7 +183,6 @@ func fullSuites() []suite {
 		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
 		{name: "egress", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestVMOutboundRules", "TestEgressAfterFailover"}, weight: whole, timeout: 15 * time.Minute},
-		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: whole, timeout: 60 * time.Minute},
 		{name: "gvisor-update", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestGVisorUpdate"}, weight: whole, timeout: 60 * time.Minute},
 		{
 			name: "upgrade", tier: tierFull, packages: []string{"test/hosts", "test/hosts/systemd"}, weight: 2, timeout: 20 * time.Minute,
@@ -192,8 +191,19 @@ func fullSuites() []suite {
 				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish",
 			},
 		},
-		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},
 		{name: "bootstrap", tier: tierFull, packages: []string{"internal/image"}, tag: "hosts", tests: []string{"TestRealBootstrap"}, timeout: 20 * time.Minute},
+	}
+}
+
+// limitSuites take sandboxes and clients to their limits.
+func limitSuites() []suite {
+	return []suite{
+		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: 2 * emulationWeight, timeout: 60 * time.Minute},
+		{
+			name: "hoarding", tier: tierFull, packages: []string{"internal/engine/gvisor"}, timeout: 15 * time.Minute,
+			tests: []string{"TestHoardingSparesTheGuest", "TestHoardingOfSmallObjects", "TestHoardingByExemptProcess", "TestHoardingOfSharedMemory"},
+		},
+		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},
 	}
 }
 

@@ -32,11 +32,12 @@ const (
 	idleChecks = 3
 
 	// After a kill, the other tasks stay stopped until 1/reliefPart of the guest's memory is free, or for reliefWait after the victim's
-	// exit. The watch waits at most endWait for that exit.
+	// exit. The watch waits at most endWait for that exit, or closeWait if the victim has many objects in the sentry to release.
 	reliefPart = 16
 	reliefTick = time.Millisecond
 	reliefWait = 50 * time.Millisecond
 	endWait    = 2 * time.Second
+	closeWait  = 30 * time.Second
 
 	// saveWait is how long a guest with no process left to kill stays frozen, so that its files can be saved.
 	saveWait = time.Minute
@@ -70,6 +71,7 @@ func (w *memoryWatch) install() {
 	compat.WrapNamed(w.notices.addToLog, "syslog")
 	w.guardLargeCalls()
 	w.guardTmpfs()
+	w.guardIPC()
 	compat.WrapNamed(w.wakeOnReturn)
 }
 
@@ -78,6 +80,7 @@ func (w *memoryWatch) wakeOnReturn(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		w.begun.Do(func() {
 			w.limitFiles(t)
+			w.tmpfs.addSegments(t.Kernel().TaskSet().Root.Tasks()...)
 			w.tmpfs.discover(t, w.limit)
 			go w.run(t.Kernel())
 		})
@@ -190,9 +193,12 @@ func (w *memoryWatch) killUntilFree(k *kernel.Kernel) {
 	defer still.resume(nil)
 	for w.available(k) < 0 {
 		still.stopRunning(k)
-		v := largest(k, w.limit) // blocks while a save is in flight
-		if k.IsPaused() || !w.groupShort(killPart, true) && w.available(k) >= 0 {
-			return // a save or its garbage used the memory
+		if w.onlyGarbage(k, true) {
+			return
+		}
+		v := largest(k, w.limit, w.sentryShort()) // blocks while a save is in flight
+		if w.onlyGarbage(k, false) {
+			return
 		}
 		if v.group == nil {
 			w.exhausted(k, still)
@@ -202,8 +208,19 @@ func (w *memoryWatch) killUntilFree(k *kernel.Kernel) {
 		// The only error is that the process has ended.
 		_ = k.SendExternalSignalThreadGroup(v.group, &linux.SignalInfo{Signo: int32(unix.SIGKILL), Code: linux.SI_KERNEL})
 		still.resume(v.group)
-		w.await(k, v.group)
+		w.await(k, v)
 	}
+}
+
+// onlyGarbage reports whether a save or the sentry's garbage caused a shortage. force is as for groupShort. A collection must
+// leave some room, or a growing heap would be collected ever more often instead of ending in a kill.
+func (w *memoryWatch) onlyGarbage(k *kernel.Kernel, force bool) bool {
+	return k.IsPaused() || !w.groupShort(killPart, force) && w.available(k) >= 0 && !w.sentryShort()
+}
+
+// sentryShort reports whether the cgroup is close to the point at which a process is killed.
+func (w *memoryWatch) sentryShort() bool {
+	return w.groupAvailable(killPart) < w.group.spare(w.limit)/reliefPart
 }
 
 // exhausted handles a guest whose first process and in-memory files use all its memory. It stops all tasks, so that the host does not kill
@@ -223,14 +240,17 @@ func (w *memoryWatch) exhausted(k *kernel.Kernel, still stoppedTasks) {
 }
 
 // await waits until a victim has exited and its memory is free.
-func (w *memoryWatch) await(k *kernel.Kernel, victim *kernel.ThreadGroup) {
-	begin := time.Now()
+func (w *memoryWatch) await(k *kernel.Kernel, v victim) {
+	begin, timeout := time.Now(), endWait
+	if v.objects > w.group.spare(w.limit) {
+		timeout = closeWait
+	}
 	var ended time.Time
-	for w.available(k) < w.limit/reliefPart {
+	for w.available(k) < w.limit/reliefPart || timeout == closeWait && ended.IsZero() {
 		switch {
-		case ended.IsZero() && hasExited(k, victim):
+		case ended.IsZero() && hasExited(k, v.group):
 			ended = time.Now()
-		case ended.IsZero() && time.Since(begin) > endWait, !ended.IsZero() && time.Since(ended) > reliefWait:
+		case ended.IsZero() && time.Since(begin) > timeout, !ended.IsZero() && time.Since(ended) > reliefWait:
 			return
 		}
 		time.Sleep(reliefTick) //nolint:forbidigo // as in exhausted
@@ -266,42 +286,4 @@ func (s stoppedTasks) resume(of *kernel.ThreadGroup) {
 			delete(s, t)
 		}
 	}
-}
-
-// victim is the process to kill.
-type victim struct {
-	group *kernel.ThreadGroup
-	pid   kernel.ThreadID
-	name  string
-	bytes int64
-}
-
-// largest returns the process with the highest memory use, adjusted by oom_score_adj. It skips the first process and those with an
-// adjustment of -1000.
-func largest(k *kernel.Kernel, limit int64) victim {
-	const exempt, full = -1000, 1000
-	var worst victim
-	most, seen := int64(-1), map[*kernel.ThreadGroup]struct{}{k.GlobalInit(): {}}
-	for _, t := range k.TaskSet().Root.Tasks() {
-		tg := t.ThreadGroup()
-		if _, known := seen[tg]; known || !isAlive(t) {
-			continue
-		}
-		seen[tg] = struct{}{}
-		bytes, adjust := resident(t), int64(t.OOMScoreAdj())
-		if score := max(0, bytes+adjust*limit/full); score > most && adjust != exempt {
-			most, worst = score, victim{group: tg, pid: k.TaskSet().Root.IDOfThreadGroup(tg), name: t.Name(), bytes: bytes}
-		}
-	}
-	return worst
-}
-
-// resident returns how much memory a task's process uses.
-func resident(t *kernel.Task) (bytes int64) {
-	t.WithMuLocked(func(t *kernel.Task) {
-		if mm := t.MemoryManager(); mm != nil {
-			bytes = int64(mm.ResidentSetSize()) //nolint:gosec // no host has 2^63 bytes
-		}
-	})
-	return bytes
 }

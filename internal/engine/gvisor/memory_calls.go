@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/limits"
 	"gvisor.dev/gvisor/pkg/sentry/mm"
 	linuxcalls "gvisor.dev/gvisor/pkg/sentry/syscalls/linux"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
@@ -48,15 +49,18 @@ func (w *memoryWatch) guardLargeCalls() {
 	compat.WrapNamed(w.guarded(prepareAllocate), "fallocate")
 	compat.WrapNamed(w.guarded(w.prepareRemote(false)), "process_vm_readv")
 	compat.WrapNamed(w.guarded(w.prepareRemote(true)), "process_vm_writev")
+	compat.WrapNamed(w.guarded(prepareMincore), "mincore")
+	compat.WrapNamed(w.guarded(prepareDescriptor), "dup2", "dup3")
+	compat.WrapNamed(w.guarded(prepareFcntl), "fcntl")
 	compat.WrapNamed(mapLazily, "mmap")
 	compat.WrapNamed(lockLazily, "mlock", "mlock2", "mlockall")
 }
 
-// preparer commits the buffers of a call, and returns by how much the call itself will grow files in memory. It leaves invalid
+// preparer commits the buffers of a call, and returns by how much the call itself will grow files in memory or the heap. It leaves invalid
 // arguments for the call to report.
 type preparer func(*kernel.Task, arch.SyscallArguments) (growth int64, err error)
 
-// guarded runs prepare before a call. The call fails with ENOMEM if it would grow files by more than the guest has left.
+// guarded runs prepare before a call. The call fails with ENOMEM if it would grow by more than the guest has left.
 func (w *memoryWatch) guarded(prepare preparer) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
@@ -217,6 +221,28 @@ func prepareAllocate(t *kernel.Task, args arch.SyscallArguments) (int64, error) 
 		return 0, nil
 	}
 	return fileGrowth(t, file, args[2].Int64(), args[3].Int64()), nil
+}
+
+// prepareMincore counts the result, a byte per page, which the sentry builds in its heap before it copies it.
+func prepareMincore(_ *kernel.Task, args arch.SyscallArguments) (int64, error) {
+	return int64(min(2*(args[1].Uint64()/hostarch.PageSize), maxGrowth)), nil
+}
+
+// prepareDescriptor counts the growth of the descriptor table, which has a bit for each number up to the highest. The call itself rejects
+// a number above the process's limit.
+func prepareDescriptor(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
+	const numbersPerByte = 4 // the table is copied when it grows
+	if fd := uint64(args[1].Uint()); fd > maxOpenFiles && fd < t.ThreadGroup().Limits().Get(limits.NumberOfFiles).Cur {
+		return int64(fd / numbersPerByte), nil //nolint:gosec // from 32 bits
+	}
+	return 0, nil
+}
+
+func prepareFcntl(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
+	if command := args[1].Int(); command != linux.F_DUPFD && command != linux.F_DUPFD_CLOEXEC {
+		return 0, nil
+	}
+	return prepareDescriptor(t, arch.SyscallArguments{1: args[2]})
 }
 
 func (w *memoryWatch) prepareRandom(t *kernel.Task, args arch.SyscallArguments) (int64, error) {

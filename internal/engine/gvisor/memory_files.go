@@ -112,7 +112,7 @@ func privateField[T any](of any, name string) *T {
 func (w *memoryWatch) guardMetadata() {
 	compat.WrapNamed(w.rejectMetadata, "link", "linkat", "symlink", "symlinkat", "mkdir", "mkdirat", "mknod", "mknodat",
 		"rename", "renameat", "renameat2", "creat", "setxattr", "lsetxattr", "fsetxattr")
-	compat.WrapNamed(w.rejectCreation(1), "open")
+	compat.WrapNamed(w.rejectCreation(1), "open", "mq_open")
 	compat.WrapNamed(w.rejectCreation(2), "openat")
 }
 

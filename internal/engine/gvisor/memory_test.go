@@ -1,9 +1,13 @@
 package gvisor
 
 import (
+	"bufio"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -69,6 +73,70 @@ func TestOneLargeCallSparesTheGuest(t *testing.T) {
 		if got := w.ask(t, "spawn"); got != ok {
 			t.Fatalf("the command after %s: %s", tt.call, got)
 		}
+	}
+}
+
+// TestHoardingSparesTheGuest has a process acquire one kind of resource without end. It alone must fail, although its own memory is small.
+func TestHoardingSparesTheGuest(t *testing.T) {
+	const killed, noMemory, noSpace = "signal: killed", "cannot allocate memory", "no space left on device"
+	testHoarding(t, map[string]string{
+		"shm": noSpace, "semaphores": noSpace, "memfd": killed, "pipes": killed, "sockets": killed, "mincore": noMemory, "high-descriptor": noMemory,
+	})
+}
+
+// TestHoardingOfSmallObjects does the same with resources that take many system calls to exhaust.
+func TestHoardingOfSmallObjects(t *testing.T) {
+	const killed, noSpace = "signal: killed", "no space left on device"
+	testHoarding(t, map[string]string{
+		"messages": noSpace, "timers": noSpace, "descriptors": killed, "mappings": killed, "threads": killed,
+		"processes": killed + " or resource temporarily unavailable",
+	})
+}
+
+func testHoarding(t *testing.T, endByKind map[string]string) {
+	t.Helper()
+	for kind, want := range endByKind {
+		t.Run(kind, func(t *testing.T) {
+			p := newTestEnv(t)
+			p.sentryBytes = 64 << 20
+			_, _, w := serving(t, p, types.Resources{MilliCPU: 2000, MemoryBytes: 64 << 20, DiskBytes: 64 << 20})
+			conn, err := w.dial(t)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = conn.Close() }()
+			_ = conn.SetDeadline(time.Now().Add(10 * time.Minute)) // up to a million system calls
+			_, _ = fmt.Fprintln(conn, "hoard", kind)               // the read reports a failure
+			line, err := bufio.NewReader(conn).ReadString('\n')
+			got, bystander, _ := strings.Cut(line, "; bystander signal: ")
+			// Segments and processes fill the guest's own memory, so that the largest process is killed, as on Linux.
+			if err != nil || !slices.Contains(strings.Split(want, " or "), got) || bystander != "terminated\n" && kind != "shm" && kind != "processes" {
+				t.Errorf("got %q, %v; want %q", line, err, want)
+			}
+			if got := w.ask(t, "spawn"); got != "<nil>" {
+				t.Errorf("the next command: %s", got)
+			}
+		})
+	}
+}
+
+// TestHoardingByExemptProcess has a process with oom_score_adj -1000 fill the memory.
+func TestHoardingByExemptProcess(t *testing.T) {
+	_, _, w := serving(t, newTestEnv(t), types.Resources{MilliCPU: 2000, MemoryBytes: 64 << 20, DiskBytes: 64 << 20})
+	if got := w.ask(t, "hoard exempt"); got != "signal: killed; bystander signal: killed" {
+		t.Errorf("got %q, want both processes killed", got)
+	}
+}
+
+// TestHoardingOfSharedMemory checks the common limit of System V segments and tmpfs mounts, also after a restore.
+func TestHoardingOfSharedMemory(t *testing.T) {
+	p := newTestEnv(t)
+	e, s, w := serving(t, p, types.Resources{MilliCPU: 2000, MemoryBytes: 64 << 20, DiskBytes: 256 << 20})
+	w.ask(t, "hoard shm")
+	dir, _ := p.save(t, e, s.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+	_, w = p.startRestored(t, e, s, dir, 1)
+	if got := w.ask(t, "write /dev/shm/a 8388608"); !strings.HasSuffix(got, "ENOSPC") {
+		t.Errorf("write to tmpfs: %s", got)
 	}
 }
 

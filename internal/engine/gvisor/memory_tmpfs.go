@@ -13,13 +13,14 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/kernel/shm"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 )
 
 // Each tmpfs mount has its own size, so several can fill the guest's memory, and killing a process frees none of it.
-// All mounts together therefore leave 1/commandPart of the memory for the agent and the next command.
+// All mounts together, and System V shared memory, therefore leave 1/commandPart of the memory for the agent and the next command.
 const commandPart = 6
 
 // tmpfsMounts enforces the common limit by lowering the size of each mount to what the others leave. gVisor then applies it to every way
@@ -31,6 +32,8 @@ type tmpfsMounts struct {
 	mu sync.Mutex
 	// known holds no references of gVisor's, which a checkpoint would save. An unmounted file system uses no pages.
 	known map[*vfs.Filesystem]tmpfsMount
+	// segments has the IPC namespaces with System V shared memory, which counts with its whole size.
+	segments map[*shm.Registry]struct{}
 }
 
 // tmpfsMount points into one of gVisor's file systems. All values are in pages.
@@ -99,6 +102,20 @@ func (m *tmpfsMounts) discover(t *kernel.Task, memory int64) {
 	m.known = found
 }
 
+// addSegments includes the shared memory in the IPC namespaces of some tasks.
+func (m *tmpfsMounts) addSegments(tasks ...*kernel.Task) {
+	for _, t := range tasks {
+		if ns := t.IPCNamespace(); ns != nil {
+			m.mu.Lock()
+			if m.segments == nil {
+				m.segments = make(map[*shm.Registry]struct{})
+			}
+			m.segments[ns.ShmRegistry()] = struct{}{}
+			m.mu.Unlock()
+		}
+	}
+}
+
 // tmpfsMountOf takes a mount's size from its options, because a checkpoint contains the lowered one.
 func tmpfsMountOf(fs *vfs.Filesystem, memory int64) (tmpfsMount, bool) {
 	one := tmpfsMount{
@@ -120,6 +137,12 @@ func (m *tmpfsMounts) resize(memory int64) int64 {
 	var total uint64
 	for _, one := range m.known {
 		total += one.used.Load()
+	}
+	for r := range m.segments {
+		pages := r.ShmInfo().ShmTot
+		if total += pages; pages == 0 {
+			delete(m.segments, r)
+		}
 	}
 	left := limit - min(total, limit)
 	for _, one := range m.known {

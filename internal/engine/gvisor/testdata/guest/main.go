@@ -38,6 +38,12 @@ func main() {
 		serve(arg)
 	case "gulp":
 		fmt.Print(gulp(arg))
+	case "hoard":
+		fmt.Print(hoard(arg))
+	case "bystander":
+		kept = append(kept, alloc("12582912"))
+		fmt.Println()
+		rest()
 	case "getxattr":
 		getxattr(arg)
 	case "signal":
@@ -186,6 +192,8 @@ func answer(cmd, arg string) string {
 			return err.Error()
 		}
 		return string(out)
+	case "hoard": // kind
+		return hoardBeside(arg)
 	case "inodes":
 		return inodes(arg)
 	case "attributes": // directory
@@ -230,6 +238,21 @@ func answer(cmd, arg string) string {
 		return fmt.Sprintf("%d:%d", st.Uid, st.Gid)
 	case "lock": // kind path
 		return fmt.Sprint(lock(strings.Fields(arg)))
+	case "open":
+		f, err := os.Open(arg)
+		locks = append(locks, f)
+		return fmt.Sprint(err)
+	case "locked": // the contents of the locked files
+		var all []string
+		for _, f := range locks {
+			b := make([]byte, 16)
+			n, _ := f.ReadAt(b, 0)
+			all = append(all, string(b[:n]))
+		}
+		return strings.Join(all, ",")
+	case "grow-locked": // bytes
+		n, _ := strconv.ParseInt(arg, 10, 64)
+		return fmt.Sprint(locks[0].Truncate(n))
 	case "delete-watched": // how path
 		how, path, _ := strings.Cut(arg, " ")
 		return fmt.Sprint(deleteWatched(how, path))
