@@ -27,6 +27,8 @@ const (
 	saveFactor = 4
 	// filesDivisor bounds that of a save without memory, as a fraction of the heap. Measured: a quarter.
 	filesDivisor = 2
+	// unlinkedFactor is the same for the deleted files of volumes that are still open. gVisor encodes each byte as a 16-byte value.
+	unlinkedFactor = 20
 	// loadFactor bounds the memory of a restore, in multiples of the state file's size. Measured: 15.
 	loadFactor = 20
 	// treeFactor is the same for the archive of a checkpoint without memory. Measured: 3.
@@ -76,7 +78,7 @@ func (h *headroom) reserve(ctx context.Context, need int64, available func() int
 		}
 		if others == 0 {
 			return nil, errdefs.Unavailablef("the sandbox's state needs about %d MiB of the node's memory, but only %d MiB are available: "+
-				"free memory on the node, or delete files in the sandbox", need>>20, max(free, 0)>>20)
+				"free memory on the node, delete files in the sandbox, or close deleted files of its volumes", need>>20, max(free, 0)>>20)
 		}
 		select {
 		case <-ctx.Done():
@@ -104,13 +106,14 @@ func (l *limitLoan) close() {
 	l.lifted, l.unsure, l.releases = false, false, nil
 }
 
-// borrowForSave lifts a guest's memory limit. The caller calls done with the result of the save.
-func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKind) (done func(error), err error) {
+// borrowForSave lifts a guest's memory limit. unlinked is the result of mounts.CallUnlinked. The caller calls done with the result of the
+// save.
+func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKind, unlinked int64) (done func(error), err error) {
 	if g.lifted() { // do not mistake the garbage of an earlier save for state
 		e.restoreLimit(ctx, g)
 	}
 	heap := e.cgroups.AnonBytes(g.id) - baseHeap
-	need := heap * saveFactor
+	need := heap*saveFactor + unlinked*unlinkedFactor
 	if kind != engine.SaveMemory {
 		need = heap / filesDivisor
 	}

@@ -117,17 +117,35 @@ func TestDeletingCheckpointReleasesLocks(t *testing.T) {
 	await(t, "a free lock", func() bool { return r.other.ask(t, "lock flock /data/flock") == "<nil>" })
 }
 
-// TestSaveWithVanishedFile saves a guest that has seen another one delete a file that it has open.
+// TestSaveWithVanishedFile pauses a guest with open files that were deleted and replaced from outside. It continues with the old ones.
 func TestSaveWithVanishedFile(t *testing.T) {
 	r := newLockRig(t)
-	r.other.ask(t, "rm /data/flock")
-	r.ws[r.first.ID].ask(t, "cat /data/flock")
-	_, err := r.e.Save(testContext(t), r.first.ID, engine.SaveSpec{Dir: t.TempDir(), Kind: engine.SaveMemory, Hold: true})
-	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `has "flock" open`) {
-		t.Errorf("got %v, want ErrConflict that names the file", err)
+	r.other.ask(t, "mkdir /data/dir")
+	for _, name := range []string{"dir/gone", "posix", "flock"} {
+		r.other.ask(t, "put /data/"+name+" old")
 	}
-	if got := r.ws[r.first.ID].ask(t, "cat /etc/keep"); got != "keep" {
-		t.Errorf("after the failed save the guest returns %q", got)
+	r.ws[r.first.ID].ask(t, "lock flock /data/dir/gone")
+	r.other.ask(t, "rmall /data/dir")
+	r.other.ask(t, "rm /data/flock")
+	r.ws[r.first.ID].ask(t, "cat /data/flock") // the guest notices only this change before the save
+	r.other.ask(t, "put /data/upload new")
+	r.rename(t, "upload", "posix")
+	for range 2 {
+		r.save(t, true)
+		if err := r.resume(t); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for ask, want := range map[string]string{"locked": "old,old,,old", "cat /data/posix": "new", "ls /data": "ofd posix"} {
+		if got := r.ws[r.first.ID].ask(t, ask); got != want {
+			t.Errorf("%s: got %q, want %q", ask, got, want)
+		}
+	}
+
+	r.ws[r.first.ID].ask(t, "grow-locked 1099511627776")
+	_, err := r.e.Save(testContext(t), r.first.ID, engine.SaveSpec{Dir: t.TempDir(), Kind: engine.SaveMemory, Hold: true})
+	if !errors.Is(err, errdefs.ErrUnavailable) || !strings.Contains(err.Error(), "close deleted files") {
+		t.Errorf("with deleted files larger than the node's memory: got %v, want ErrUnavailable", err)
 	}
 }
 
@@ -146,12 +164,33 @@ func (r *lockRig) replace(t *testing.T, name string) {
 	r.other.ask(t, "put /data/"+name+" new")
 }
 
+// TestPauseWithReplacedFile checks that a guest never continues with a copy of a file that still has a name.
 func TestPauseWithReplacedFile(t *testing.T) {
 	r := newLockRig(t)
 	r.replace(t, "posix")
 	_, err := r.e.Save(testContext(t), r.first.ID, engine.SaveSpec{Dir: t.TempDir(), Kind: engine.SaveMemory, Hold: true})
-	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `"posix"`) {
+	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `has "posix" open`) {
 		t.Errorf("got %v, want ErrConflict that names the file", err)
+	}
+	if got := r.ws[r.first.ID].ask(t, "cat /etc/keep"); got != "keep" {
+		t.Errorf("after the failed save the guest returns %q", got)
+	}
+}
+
+// TestPauseWithFileDeletedFromReadOnlyMount checks that the pause fails, because no resume could succeed.
+func TestPauseWithFileDeletedFromReadOnlyMount(t *testing.T) {
+	p, ws, file := newTestEnv(t), wires{}, filepath.Join(t.TempDir(), "x")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	e := p.open(t)
+	s := mounted(t, p, ws, e, engine.Mount{Dir: filepath.Dir(file), Path: "/data", Shared: true, ReadOnly: true})
+	ws[s.ID].ask(t, "open /data/x")
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := e.Save(testContext(t), s.ID, engine.SaveSpec{Dir: t.TempDir(), Kind: engine.SaveMemory}); !errors.Is(err, errdefs.ErrConflict) {
+		t.Errorf("got %v, want ErrConflict", err)
 	}
 }
 

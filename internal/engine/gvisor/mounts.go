@@ -269,5 +269,6 @@ func changedMount(message string) string {
 		return oneLine([]byte("a file that was open is gone: " + text))
 	}
 	where, _, _ = strings.Cut(where, `"`)
-	return fmt.Sprintf("%s, which was open in the directory mounted at /%s, is gone: put it back to resume the sandbox", name, where)
+	name, _ = strconv.Unquote(name) // QuotedPrefix has checked it
+	return fmt.Sprintf("%q, which the sandbox has open, is gone: put it back to resume the sandbox", filepath.Join("/", where, name))
 }

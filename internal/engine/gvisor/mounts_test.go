@@ -172,7 +172,7 @@ func TestMountChangedWhilePaused(t *testing.T) {
 	s.ID, s.Checkpoint = types.NewSandboxID("testno"), checkpoint
 	s = ws.attach(t, s)
 	err := e.Start(testContext(t), s)
-	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `"x"`) || !strings.Contains(err.Error(), "/data") {
+	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `"/data/x"`) {
 		t.Errorf("resume without the file: got %v; want ErrConflict that names it", err)
 	}
 	if err := os.Rename(file+".away", file); err != nil {

@@ -115,7 +115,11 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 	if err := s.prepareMemory(ctx); err != nil {
 		return engine.Saved{}, err
 	}
-	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind)
+	var unlinked int64
+	if len(s.mounts) > 0 {
+		_ = s.e.call(ctx, s.g, mounts.CallUnlinked, &unlinked) // a sentry of 0.2 does not know the call
+	}
+	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind, unlinked)
 	if err != nil {
 		return engine.Saved{}, err
 	}
@@ -371,7 +375,7 @@ func diskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(
 // classifySaveError adds an error kind to the error of a save.
 func classifySaveError(err error) error {
 	if name := vanishedFile(err.Error()); name != "" {
-		return errdefs.Conflictf("the sandbox has %s open, which was deleted, renamed or replaced in a shared volume from outside: close it, or save only the files", name)
+		return errdefs.Conflictf("the sandbox has %s open, which was renamed in a shared volume from outside, or removed from a read-only or remote one: close it, or save only the files", name)
 	}
 	if diskFull(err) {
 		return fmt.Errorf("%w: the disk is full: %w", errdefs.ErrUnavailable, err)

@@ -3,12 +3,9 @@ package mounts
 import (
 	"errors"
 	"fmt"
-	"path"
-	"reflect"
 	"time"
 
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 )
 
@@ -25,39 +22,21 @@ type OpenFile struct {
 	Born int64 `json:"born,omitempty"`
 }
 
-// OpenFiles lists them. It also looks each one up again: a save fails if the guest knows that an open file has lost its name.
+// OpenFiles lists them, after the same preparation as Unlinked.
 func (g *Guest) OpenFiles(_ *struct{}, out *[]OpenFile) error {
-	k := g.kernel()
-	k.Pause()
-	defer k.Unpause()
-	return g.inRoot(func(t *tree) error {
-		for _, fs := range t.vfs.GetFilesystems() {
-			if mount := mountedAt(fs); mount != "" && isShared(fs) {
-				*out = appendOpen(*out, OpenFile{Mount: mount}, reflect.ValueOf(fs.Impl()).Elem().FieldByName("root").Elem())
+	return g.eachMount(func(t *tree, fs *vfs.Filesystem) {
+		if !isShared(fs) {
+			return
+		}
+		t.markUnlinked(fs)
+		rootOf(fs).walk("", func(name string, d dentry) {
+			if d.isRegular() {
+				*out = append(*out, OpenFile{
+					Mount: mountedAt(fs), Name: name, Inode: d.inode().FieldByName("inoKey").FieldByName("ino").Uint(), Born: atomicField(d.inode(), "btime").Int(),
+				})
 			}
-			fs.DecRef(t.ctx)
-		}
-		for _, f := range *out {
-			_, _ = t.vfs.StatAt(t.ctx, t.creds, t.at(path.Join(f.Mount, f.Name)), &vfs.StatOptions{}) // only for the lookup
-		}
-		return nil
+		})
 	})
-}
-
-// appendOpen appends the files in use at and below one of gVisor's dentries. f has the dentry's mount and name.
-func appendOpen(all []OpenFile, f OpenFile, dentry reflect.Value) []OpenFile {
-	atomic := func(of reflect.Value, name string) reflect.Value { return of.FieldByName(name).FieldByName("value") }
-	inode := dentry.FieldByName("inode").Elem()
-	if atomic(inode, "mode").Uint()&linux.S_IFMT == linux.S_IFREG && atomic(dentry, "refs").Int() > 0 {
-		f.Inode, f.Born = inode.FieldByName("inoKey").FieldByName("ino").Uint(), atomic(inode, "btime").Int()
-		return append(all, f)
-	}
-	for name, child := range dentry.FieldByName("children").Seq2() {
-		if !child.IsNil() {
-			all = appendOpen(all, OpenFile{Mount: f.Mount, Name: path.Join(f.Name, name.String())}, child.Elem())
-		}
-	}
-	return all
 }
 
 // Replaced reports whether another file has the name now in dir, the mount's directory on the host. A missing file is not
