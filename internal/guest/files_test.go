@@ -129,6 +129,7 @@ func TestUploadErrors(t *testing.T) {
 	}{
 		"no path":                {"", octets, nil, nil, 400, "path parameter"},
 		"directory":              {"path=dir", octets, nil, nil, 400, "is a directory"},
+		"name of a directory":    {"path=new/", octets, nil, nil, 400, "names a directory"},
 		"below a file":           {"path=file/x", octets, nil, nil, 400, "not a directory"},
 		"named pipe":             {"path=pipe", octets, nil, nil, 400, ""},
 		"unknown user":           {"path=x&username=x", octets, nil, nil, 401, "error looking up user 'x': user: unknown user x"},

@@ -351,6 +351,16 @@ func FuzzInotify(f *testing.F) {
 	})
 }
 
+func TestMoveIntoItselfCreatesNothing(t *testing.T) {
+	a := newAgent(t)
+	must(t, os.Mkdir(a.home+"/real", 0o700))
+	_, err := a.fs.Move(t.Context(), &filesystem.MoveRequest{Source: "real", Destination: "real/a/b"})
+	wantCode(t, err, connect.CodeInvalidArgument, "into itself")
+	if left, err := os.ReadDir(a.home + "/real"); len(left) > 0 || err != nil {
+		t.Errorf("the directory has %v, %v", left, err)
+	}
+}
+
 // TestRemoveEmptyPath checks that a variable that was never set does not delete the home directory.
 func TestRemoveEmptyPath(t *testing.T) {
 	a := newAgent(t)

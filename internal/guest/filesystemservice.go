@@ -113,6 +113,9 @@ func (s *filesystemService) Move(ctx context.Context, req *filesystem.MoveReques
 	if _, err := os.Lstat(source); errors.Is(err, fs.ErrNotExist) {
 		return nil, missing(source)
 	}
+	if strings.HasPrefix(destination, source+"/") { // before any directory is created in it
+		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("cannot move '%s' into itself", source))
+	}
 	if err := makeDirs(filepath.Dir(destination), a); err != nil {
 		return nil, rpcError(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -63,5 +64,14 @@ func TestAmbiguousNonUTF8Names(t *testing.T) {
 	must(t, remove())
 	if left, err := os.ReadDir(a.home); err != nil || len(left) != 2 {
 		t.Errorf("left: %v, %v", left, err)
+	}
+}
+
+// TestForbiddenFileIsNoServerError covers writes to /proc and to read-only volumes.
+func TestForbiddenFileIsNoServerError(t *testing.T) {
+	for _, errno := range []syscall.Errno{syscall.EPERM, syscall.EACCES, syscall.EROFS} {
+		if got := statusOf(&os.PathError{Op: "chown", Path: "file", Err: errno}); got != http.StatusForbidden {
+			t.Errorf("%v: status %d", errno, got)
+		}
 	}
 }

@@ -189,6 +189,7 @@ func TestStartErrors(t *testing.T) {
 		"missing cwd":                {"", dir("/nope"), connect.CodeInvalidArgument, "cwd '/nope' does not exist"},
 		"cwd is a file":              {"", dir("file"), connect.CodeInvalidArgument, "is not a directory"},
 		"cwd in another user's home": {"", dir("~root"), connect.CodeInvalidArgument, "~root"},
+		"= in a variable's name":     {"", &process.StartRequest{Process: &process.ProcessConfig{Cmd: "true", Envs: map[string]string{"A=B": "x"}}}, connect.CodeInvalidArgument, "cannot contain"},
 		"unknown user":               {"x", bash("true"), connect.CodeUnauthenticated, "invalid username: 'x'"},
 		"unknown command":            {"", &process.StartRequest{Process: &process.ProcessConfig{Cmd: "no-such-command"}}, connect.CodeInvalidArgument, "error starting process 'no-such-command'"},
 		"missing file":               {"", &process.StartRequest{Process: &process.ProcessConfig{Cmd: "/no/such"}}, connect.CodeInvalidArgument, "no such file"},

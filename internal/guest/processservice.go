@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -126,6 +127,11 @@ func (s *processService) command(ctx context.Context, req *process.StartRequest)
 	cfg := req.GetProcess()
 	if cfg.GetCmd() == "" {
 		return nil, connect.NewError(connect.CodeInvalidArgument, errors.New("no command was given"))
+	}
+	for name := range cfg.GetEnvs() {
+		if strings.Contains(name, "=") {
+			return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("environment variable %.80q: a name cannot contain '='", name))
+		}
 	}
 	set := s.settings.get()
 	dir, err := resolvePath(cfg.GetCwd(), a, set.workdir)

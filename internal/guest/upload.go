@@ -193,6 +193,9 @@ func (u *upload) file(name string, size int64, content func(io.Writer) error) er
 	if err != nil {
 		return httpErrorf(http.StatusBadRequest, "%v", err)
 	}
+	if strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.") {
+		return httpErrorf(http.StatusBadRequest, "path '%s' is a directory or names a directory: add a file name", name)
+	}
 	if err := makeDirs(filepath.Dir(path), u.account); err != nil {
 		return err
 	}
