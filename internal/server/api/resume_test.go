@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -43,5 +45,18 @@ func TestResumeWithoutTimeout(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestRejectedPause checks that the E2B route responds with 409 only to a paused sandbox. The SDKs raise no error for that status.
+func TestRejectedPause(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	user := &caller{handler: c.Handler(), key: c.Key(t)}
+	box := decode[client.Sandbox](t, user.do("POST", "/v1/sandboxes", `{}`))
+	c.Node.FailOn("Save", servertest.Fault{Err: wire.ToConnectError(errdefs.Conflictf("a file was renamed"))})
+	for prefix, want := range map[string]int{"": http.StatusBadRequest, "/v1": http.StatusConflict} {
+		if w := user.do("POST", prefix+"/sandboxes/"+box.ID+"/pause", ""); w.Code != want || !strings.Contains(w.Body.String(), "a file was renamed") {
+			t.Errorf("%s/sandboxes: %d %s; want %d with the reason", prefix, w.Code, w.Body, want)
+		}
 	}
 }

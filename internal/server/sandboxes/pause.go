@@ -12,8 +12,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
+// ErrAlreadyPaused marks the ErrConflict of a pause that had nothing to do.
+var ErrAlreadyPaused = errors.New("the sandbox is already paused")
+
 // Pause checkpoints a sandbox and releases its CPU and memory. If another pause is in progress, Pause waits for it and succeeds. Errors:
-// ErrNotFound, ErrConflict if it is already paused, ErrInvalid for an unknown kind, ErrUnavailable.
+// ErrNotFound, ErrConflict if it is already paused or cannot be saved in its current state, ErrInvalid for an unknown kind, ErrUnavailable.
 func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.CheckpointKind) (types.Sandbox, error) {
 	keep, err := wire.KindToWire(kind)
 	if err != nil {
@@ -35,9 +38,12 @@ func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.Chec
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return types.Sandbox{}, cluster.NotFound(id)
 	}
-	if errors.Is(err, errdefs.ErrConflict) && running {
-		if box, err := c.cluster.Refresh(ctx, h); err == nil && box.State == types.StatePaused {
-			return box, nil
+	if errors.Is(err, errdefs.ErrConflict) {
+		if box, refreshErr := c.cluster.Refresh(ctx, h); refreshErr == nil && box.State == types.StatePaused {
+			if running {
+				return box, nil
+			}
+			err = cluster.MarkedAs(err, ErrAlreadyPaused)
 		}
 	}
 	if err != nil {

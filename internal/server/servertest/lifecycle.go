@@ -116,6 +116,9 @@ func (n *Node) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.P
 	if err := meant(b, req.GetGeneration()); err != nil {
 		return nil, err
 	}
+	if err := n.moving.faults["Save"].Err; err != nil { // as when the engine rejects the save
+		return nil, err
+	}
 	if req.GetTimedOut() {
 		b.Reason = "timeout"
 	}
@@ -153,6 +156,11 @@ func (n *Node) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv1
 	}
 	n.turn(b, agentv1.State_STATE_RESUMING, "resuming")
 	if err := n.halfway(ctx); err != nil {
+		return nil, err
+	}
+	if err := n.moving.faults["Restore"].Err; err != nil { // as when the engine rejects the checkpoint
+		n.saved.resumes++
+		n.turn(b, agentv1.State_STATE_PAUSED, "paused")
 		return nil, err
 	}
 	n.allocated = n.allocated.Add(amount(b))

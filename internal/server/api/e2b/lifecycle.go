@@ -1,6 +1,7 @@
 package e2b
 
 import (
+	"errors"
 	"net/http"
 	"time"
 
@@ -29,7 +30,11 @@ func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
 	if _, err := httpio.ReadOptional(w, r, &body); err != nil {
 		return err
 	}
-	if _, err := h.sandboxes.Pause(r.Context(), id, kind(body.Memory)); err != nil {
+	_, err = h.sandboxes.Pause(r.Context(), id, kind(body.Memory))
+	if errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, sandboxes.ErrAlreadyPaused) { // the SDKs take any 409 for "already paused"
+		return errdefs.Invalidf("%s", err.Error())
+	}
+	if err != nil {
 		return err
 	}
 	return httpio.Empty(w)
