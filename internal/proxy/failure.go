@@ -213,7 +213,7 @@ func (f *failure) write(w http.ResponseWriter, r *http.Request) {
 	if f.location != "" {
 		h.Set("Location", f.location)
 	}
-	if f.status == http.StatusConflict || f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable {
+	if f.status == http.StatusConflict && f.cause != causeNotRunning || f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable {
 		h.Set("Retry-After", "1")
 	}
 	body, contentType := f.body(r)

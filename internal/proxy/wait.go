@@ -108,10 +108,11 @@ func (w *waits) next(ctx context.Context, seen types.Route) (types.Route, error)
 	route, err := w.wake(ctx, seen.ID)
 	if errors.Is(err, errdefs.ErrConflict) || err == nil && route.State == types.StatePaused { // rejected permanently, or in transition
 		seen.AutoResume = false
-		if now, lookupErr := w.router.Route(ctx, seen.ID); lookupErr == nil && now.Differs(seen) {
-			if err != nil && now.State == types.StatePaused {
-				return now, &resumeRejectedError{err}
-			}
+		now, lookupErr := w.router.Route(ctx, seen.ID)
+		if lookupErr == nil && err != nil && (now.State == types.StatePaused || now.State == types.StateResuming) { // the route may lag
+			return now, &resumeRejectedError{err}
+		}
+		if lookupErr == nil && now.Differs(seen) {
 			return now, nil
 		}
 		return seen, nil

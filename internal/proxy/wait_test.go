@@ -141,7 +141,7 @@ func TestWakeFails(t *testing.T) {
 		err  error
 		want wireFailure
 	}{
-		{"auto-resume rejected", errdefs.Conflictf("no"), wireFailure{string(testID), "The sandbox was not found: it is paused", 0, 502}},
+		{"auto-resume rejected", errdefs.Conflictf("no"), wireFailure{string(testID), "The sandbox cannot be resumed", 0, 409}},
 		{"killed", errdefs.NotFoundf("no"), wireFailure{string(testID), "The sandbox was not found", 0, 502}},
 		{"no capacity", errdefs.Exhaustedf("no"), wireFailure{string(testID), "The sandbox is paused, and the cluster has no capacity to resume it. Try again in a moment.", 0, 503}},
 		{"no server", errdefs.Unavailablef("no"), wireFailure{string(testID), "The sandbox cannot be reached now. Try again in a moment.", 0, 503}},

@@ -13,7 +13,7 @@ import (
 
 // Wake resumes a paused sandbox that has auto-resume enabled, with its WakeTimeout, and returns its route. It waits for a pause, resume or
 // move in progress. Concurrent calls share one resume, which continues even if they are canceled. Errors: ErrNotFound, ErrConflict if
-// auto-resume is disabled, ErrExhausted, ErrUnavailable.
+// auto-resume is disabled or the node rejects the resume, ErrExhausted, ErrUnavailable.
 func (c *Manager) Wake(ctx context.Context, id types.SandboxID) (types.Route, error) {
 	route, _, err := c.wakes.Do(ctx, id, func(ctx context.Context) (types.Route, error) { return c.wake(ctx, id) })
 	if err != nil && ctx.Err() != nil {
@@ -43,7 +43,7 @@ func (c *Manager) wake(ctx context.Context, id types.SandboxID) (types.Route, er
 		box, err := c.runningVM(ctx, id)
 		return c.routing.RouteOf(box), err
 	}
-	for {
+	for ctx.Err() == nil {
 		box, err := c.cluster.Live(ctx, id)
 		if err != nil {
 			return types.Route{}, err
@@ -52,6 +52,7 @@ func (c *Manager) wake(ctx context.Context, id types.SandboxID) (types.Route, er
 			return route, err
 		}
 	}
+	return types.Route{}, ctx.Err()
 }
 
 // tryWake resumes a paused or pausing sandbox, and waits for a change in other transient states. If done is false, the caller must retry.
@@ -74,9 +75,10 @@ func (c *Manager) tryWake(ctx context.Context, box types.Sandbox) (route types.R
 		return types.Route{}, true, err
 	}
 	woken, _, err := c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox)})
-	if errors.Is(err, errdefs.ErrConflict) { // a move started before the resume
+	if errors.Is(err, errdefs.ErrConflict) { // a move may have started before the resume
 		now, ok := c.cluster.Index.Get(box.ID)
-		if route := now.Route(); ok && route.Differs(box.Route()) {
+		rejected := now.NodeID == box.NodeID && (now.State == types.StatePaused || now.State == types.StateResuming)
+		if route := now.Route(); ok && !rejected && route.Differs(box.Route()) {
 			return types.Route{}, false, nil
 		}
 	}

@@ -147,6 +147,27 @@ func TestWakeErrors(t *testing.T) {
 	}
 }
 
+// TestRejectedWakeIsNotRepeated has the node reject each resume, which also changes the sandbox's generation.
+func TestRejectedWakeIsNotRepeated(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	box := servertest.MustCreate(t, c, servertest.AutoResumeRequest())
+	paused := servertest.MustPause(t, c, box.ID)
+	c.Node.FailOn("Restore", servertest.Fault{Err: wire.ToConnectError(errdefs.Conflictf("a file was replaced"))})
+	release := c.Node.Hold()
+	woken := make(chan error, 1)
+	go func() {
+		_, err := c.Sandboxes.Wake(t.Context(), box.ID)
+		woken <- err
+	}()
+	if _, err := c.Routing.Await(t.Context(), box.ID, paused.Route()); err != nil {
+		t.Fatal(err)
+	}
+	release()
+	if err := <-woken; !errors.Is(err, errdefs.ErrConflict) || c.Node.Resumes() != 1 {
+		t.Errorf("%v after %d attempts; want a conflict after one", err, c.Node.Resumes())
+	}
+}
+
 // TestWakeWaitsForPause wakes a sandbox while a pause is in progress.
 func TestWakeWaitsForPause(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
