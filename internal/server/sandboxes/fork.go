@@ -54,7 +54,7 @@ func ForkIDs(forks []Fork) []string {
 }
 
 // Fork copies a running sandbox with its processes, memory, files, metadata, environment and outbound rules. The source continues to run.
-// Each fork succeeds or fails independently.
+// Each fork succeeds or fails independently. If the caller cancels, Fork kills the forks that it has started.
 // Errors of the whole call: ErrInvalid, ErrNotFound, ErrConflict for a sandbox that is paused or on a cordoned node,
 // ErrUnavailable.
 func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest) ([]Fork, error) {
@@ -85,6 +85,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	defer volumes.Release(nil)
+	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
@@ -98,7 +99,21 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer c.removeCheckpoint(ctx, h, saved)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
 	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
-	return c.startForks(ctx, h, msg, &inject, req.Count), nil
+	forks := c.startForks(ctx, h, msg, &inject, req.Count)
+	if err := caller.Err(); err != nil {
+		c.killForks(context.WithoutCancel(ctx), id, forks)
+		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
+	}
+	return forks, nil
+}
+
+// killForks kills forks whose IDs no caller will receive.
+func (c *Manager) killForks(ctx context.Context, source types.SandboxID, forks []Fork) {
+	for _, id := range ForkIDs(forks) {
+		err := c.Kill(ctx, types.SandboxID(id))
+		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork abandoned by its caller", slog.String("sandbox_id", id), slog.String("source_id", string(source)),
+			slog.Bool("killed", err == nil))
+	}
 }
 
 // forkMessage returns the request that creates a fork from a checkpoint of box.
@@ -118,12 +133,20 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 	return msg
 }
 
+// startForks starts no further fork once ctx is canceled. It waits for those in flight until ctx's deadline, so that their IDs are known.
 func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1.CreateRequest, inject *injection.Spec, count int) []Fork {
+	deadline, _ := ctx.Deadline()
+	canceled := ctx.Err
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	defer cancel()
 	out := make([]Fork, count)
 	var g errgroup.Group
 	g.SetLimit(maxConcurrentForks)
 	for i := range out {
 		g.Go(func() error {
+			if out[i].Err = canceled(); out[i].Err != nil {
+				return nil //nolint:nilerr // each fork has its own result
+			}
 			box, err := c.cluster.WithQuota(ctx, createQuota(msg), func() (types.Sandbox, error) { return c.cluster.CreateAt(ctx, h.Sandbox.NodeID, msg) })
 			if err == nil {
 				err = c.bind(ctx, &box, msg, inject)

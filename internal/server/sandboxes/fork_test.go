@@ -11,6 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -96,6 +97,38 @@ func TestForkErrors(t *testing.T) {
 	if _, err := c.Sandboxes.Fork(t.Context(), box.ID, sandboxes.ForkRequest{Count: 1, Timeout: time.Minute}); !errors.Is(err, errdefs.ErrConflict) {
 		t.Errorf("fork of a paused sandbox: %v", err)
 	}
+}
+
+// TestAbandonedForksAreKilled cancels a call while its forks start. The caller never learns their IDs.
+func TestAbandonedForksAreKilled(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c.Agents.Set(c.Node.ID, cancelingNode{c.Node, cancel})
+	if _, err := c.Sandboxes.Fork(ctx, box.ID, sandboxes.ForkRequest{Count: 3, Timeout: time.Hour}); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want the cancellation", err)
+	}
+	if len(c.Node.Created()) < 2 || len(c.Node.Checkpoints()) > 0 {
+		t.Errorf("%d creates; the checkpoints %v are left", len(c.Node.Created()), c.Node.Checkpoints())
+	}
+	c.Node.Room = 2 // only the source may still run
+	servertest.MustCreate(t, c, servertest.MinuteRequest())
+}
+
+// cancelingNode cancels a call after each create, and loses the response if the create was canceled too.
+type cancelingNode struct {
+	*servertest.Node
+
+	cancel func()
+}
+
+func (n cancelingNode) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1.CreateResponse, error) {
+	resp, err := n.Node.Create(ctx, req)
+	if n.cancel(); ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return resp, err
 }
 
 // TestSweep checks that a node's registration deletes the checkpoints that a server crash left, and no others.
