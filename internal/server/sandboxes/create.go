@@ -207,7 +207,7 @@ func (c *Manager) validate(req *CreateRequest) error {
 	if req.AutoResume && req.AutoPause && req.AutoPauseKind == types.CheckpointFiles {
 		return errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
 	}
-	return errors.Join(cluster.CheckMetadata(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
+	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
 }
 
 // ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.

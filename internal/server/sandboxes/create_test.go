@@ -429,3 +429,11 @@ func TestPrivatePortsOnOldNodes(t *testing.T) {
 	}
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 }
+
+func TestUnknownReservedMetadata(t *testing.T) {
+	c, req := servertest.NewCluster(t, nil), servertest.MinuteRequest()
+	req.Metadata = map[string]string{"cloister.dev/netwrk": "x"}
+	if _, err := c.Sandboxes.Create(t.Context(), req); !errors.Is(err, errdefs.ErrInvalid) || !strings.Contains(err.Error(), "cloister.dev/netwrk") {
+		t.Errorf("got %v, want ErrInvalid that names the key", err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -49,6 +50,18 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 		return types.Sandbox{}, fmt.Errorf("set the metadata of sandbox %s: %w", id, err)
 	}
 	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
+}
+
+// checkReservedKeys rejects a key with Cloister's prefix that has no meaning, such as a misspelled one.
+func checkReservedKeys(metadata map[string]string) error {
+	settable := []string{types.KeyEngine, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
+	for key := range metadata {
+		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant
+		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {
+			return errdefs.Invalidf("metadata %.80q: unknown key with the reserved prefix; expected one of %s", key, strings.Join(settable, ", "))
+		}
+	}
+	return nil
 }
 
 func mergeMetadata(old, changes map[string]string) (map[string]string, error) {
