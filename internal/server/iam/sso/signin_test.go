@@ -277,6 +277,7 @@ func TestUserNames(t *testing.T) {
 			{"admin", "", "admin-2"},
 			{"Иван1", "ivan@a.test", "ivan"},
 			{"李", "", "user"},
+			{"Zoë.Müller", "", "zoe.mueller"},
 			{"20261234", "student@a.test", "20261234"},
 			{"bob", "not an address", "bob"},
 			{long, "", long[:63]},

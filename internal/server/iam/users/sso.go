@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/latin"
 )
 
 // Provider is an identity provider for single sign-on.
@@ -170,7 +171,7 @@ var notInName = regexp.MustCompile(`[^a-z0-9._-]+`)
 // nameFor derives a user name from the provider's name for the account, or else from its email address.
 func nameFor(who types.SSOUser) string {
 	for _, text := range []string{who.Name, who.Mail} {
-		text, _, _ = strings.Cut(strings.ToLower(text), "@")
+		text, _, _ = strings.Cut(latin.Fold(text), "@")
 		name := strings.Trim(notInName.ReplaceAllString(text, "-"), "-._")
 		// The digits that remain of a name in another script do not identify anyone.
 		if strings.ContainsFunc(name, unicode.IsLetter) || name != "" && !strings.ContainsFunc(text, unicode.IsLetter) {

@@ -6,11 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"sync"
-	"unicode"
 
-	"golang.org/x/text/runes"
-	"golang.org/x/text/transform"
-	"golang.org/x/text/unicode/norm"
+	"github.com/cloister-dev/cloister/internal/lib/latin"
 )
 
 // column is the meaning of a column.
@@ -79,7 +76,7 @@ var (
 )
 
 // titleKey removes case, accents, spaces and punctuation.
-func titleKey(title string) string { return nonLetters.ReplaceAllString(plain(title), "") }
+func titleKey(title string) string { return nonLetters.ReplaceAllString(latin.Fold(title), "") }
 
 // titlesIn returns the meaning of the cells that are column titles, by index.
 func titlesIn(cells []string) map[int]column {
@@ -89,21 +86,6 @@ func titlesIn(cells []string) map[int]column {
 		if what := cmp.Or(titles()[key], titles()[qualifier.ReplaceAllString(key, "")]); what != ignored {
 			out[i] = what
 		}
-	}
-	return out
-}
-
-// letters transliterates the letters for which removing the accent is not enough.
-//
-//nolint:gochecknoglobals // a table, never written
-var letters = strings.NewReplacer("ä", "ae", "ö", "oe", "ü", "ue", "ß", "ss", "æ", "ae", "œ", "oe", "ø", "o", "å", "a", "ł", "l", "đ", "d", "ð", "d", "þ", "th", "ı", "i")
-
-// plain returns text in lowercase without accents. German umlauts are spelled out.
-func plain(text string) string {
-	text = letters.Replace(strings.ToLower(norm.NFC.String(text)))
-	out, _, err := transform.String(transform.Chain(norm.NFD, runes.Remove(runes.In(unicode.Mn)), norm.NFC), text)
-	if err != nil {
-		return text
 	}
 	return out
 }
@@ -124,7 +106,7 @@ func inOrder(name string) string {
 
 // userName derives a user name: "Jürgen Groß" becomes juergen.gross.
 func userName(was string) (string, error) {
-	out := strings.Trim(between.ReplaceAllString(quotes.ReplaceAllString(plain(was), ""), "."), ".")
+	out := strings.Trim(between.ReplaceAllString(quotes.ReplaceAllString(latin.Fold(was), ""), "."), ".")
 	if !userForm.MatchString(out) {
 		return "", fmt.Errorf("the name %.80q is not a valid user name: must be at most 63 letters, digits, '.', '_' and '-'", was)
 	}
@@ -140,7 +122,7 @@ var roles = map[string]string{
 }
 
 func roleOf(text string) (string, error) {
-	found, known := roles[plain(text)]
+	found, known := roles[latin.Fold(text)]
 	if !known {
 		return "", fmt.Errorf("role %.40q: must be viewer, member or owner of a project, or operator or admin of the cluster", text)
 	}

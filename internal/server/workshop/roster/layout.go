@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/cloister-dev/cloister/internal/lib/latin"
 )
 
 const (
@@ -129,7 +131,7 @@ func (o *layout) findNames(rows []row, end int) {
 	}
 }
 
-func isRole(cell string) bool { return roles[plain(cell)] != "" }
+func isRole(cell string) bool { return roles[latin.Fold(cell)] != "" }
 
 // dropGroups ignores the name columns if most people would share their whole name with another. Such columns name groups.
 func (o *layout) dropGroups(rows []row) {
