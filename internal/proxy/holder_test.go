@@ -99,6 +99,14 @@ func TestRevokedHolderLosesAccess(t *testing.T) {
 				t.Error("another key's request was aborted")
 			default:
 			}
+			r.revoke("", nil) // the user has the role again
+			status = tt.denied
+			for end := time.Now().Add(time.Minute); status == tt.denied && time.Now().Before(end); { // until the verdict is stale
+				status, _ = r.open(t, c, tt.path, tt.header...)
+			}
+			if status >= http.StatusBadRequest {
+				t.Errorf("with the role again: status %d", status)
+			}
 		})
 	}
 }
