@@ -14,7 +14,7 @@ func groupCommands(root *cobra.Command) {
 	}{
 		{"Common commands", []string{"up", "down", "env", "status"}},
 		{"Sandboxes and VMs", []string{"sandbox", "template", "snapshot", "vm", "image", "workshop", "mcp"}},
-		{"Storage and networking", []string{"volume", "storage-class", "network", "dns", "secret"}},
+		{"Storage and networking", []string{"volume", "storage-class", "migrate-storage", "network", "dns", "secret"}},
 		{"Users and access", []string{"login", "logout", "whoami", "session", "user", "project", "key", "access"}},
 		{"Install and run hosts", []string{"install", "upgrade", "reset", "bundle", "server", "run", "resume", "wait", "prime"}},
 		{"Manage the cluster", []string{"token", "join", "leave", "launch", "connect", "forget", "node", "proxy", "schedule", "cert", "backup", "restore"}},

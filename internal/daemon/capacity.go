@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,7 +25,7 @@ func capacityOf(cfg *config.Config) (types.Resources, int64, error) {
 	if err := unix.Sysinfo(&info); err != nil {
 		return types.Resources{}, 0, fmt.Errorf("read memory size: %w", err)
 	}
-	free, err := loopfs.FreeForNode(cfg.DataDir)
+	free, err := loopfs.FreeForNode(storageSettings(cfg))
 	if err != nil {
 		return types.Resources{}, 0, err
 	}
@@ -48,12 +49,17 @@ type diskMonitor struct {
 	log *slog.Logger
 	// full is true if the last call of pressure found too little space.
 	full atomic.Bool
+
+	// growing serializes the growth of the storage image, and guards stuck.
+	growing sync.Mutex
+	// stuck is true if the last growth failed.
+	stuck bool
 }
 
 // pressure returns why the node accepts no new sandboxes, or "". Because disk is overcommitted, guests can write more than was free
 // when they were admitted.
 func (m *diskMonitor) pressure() string {
-	free, err := loopfs.FreeForNode(m.cfg.DataDir)
+	free, err := loopfs.FreeForNode(storageSettings(m.cfg))
 	enough := int64(m.cfg.ReservedDisk)
 	if m.full.Load() {
 		enough += enough / 10 // hysteresis, to avoid flapping around the limit
@@ -73,7 +79,7 @@ func (m *diskMonitor) freeForVolumes(dir string) (int64, error) {
 	switch {
 	case err != nil:
 	case sameDisk(dir, filepath.Join(m.cfg.DataDir, "node")):
-		free, err = loopfs.FreeForNode(m.cfg.DataDir)
+		free, err = loopfs.FreeForNode(storageSettings(m.cfg))
 	case !sameDisk(dir, m.cfg.DataDir):
 		return free, nil
 	}
@@ -85,17 +91,43 @@ func sameDisk(a, b string) bool {
 	return unix.Stat(a, &one) == nil && unix.Stat(b, &two) == nil && one.Dev == two.Dev
 }
 
+// growable returns the bytes by which the storage image can still grow.
+func (m *diskMonitor) growable() int64 { return loopfs.Growable(storageSettings(m.cfg)) }
+
+// grow makes bytes available in dir, if dir is in a storage image that can grow. The caller detects a lack of space.
+func (m *diskMonitor) grow(dir string, bytes int64) {
+	if m.growable() == 0 || !sameDisk(dir, filepath.Join(m.cfg.DataDir, "node")) {
+		return
+	}
+	m.growing.Lock()
+	defer m.growing.Unlock()
+	ctx := context.Background() // other writers need the space too
+	disk, err := loopfs.Of(storageSettings(m.cfg), m.log)
+	if err == nil {
+		err = disk.Grow(ctx, bytes)
+	}
+	if err != nil && !m.stuck {
+		m.log.WarnContext(ctx, "cannot grow the storage image", slog.Any("err", err))
+	}
+	m.stuck = err != nil
+}
+
 // capacityInterval is how often the node compares free disk space with its capacity.
 const capacityInterval = 10 * time.Second
 
-// run raises the node's disk capacity when space is freed, and keeps the storage image allocated, until ctx is done.
+// run raises the node's disk capacity when space is freed, and grows and allocates the storage image, until ctx is done.
 func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	tick := time.NewTicker(capacityInterval)
 	defer tick.Stop()
+	growth := time.NewTicker(loopfs.GrowInterval)
+	defer growth.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-growth.C:
+			m.grow(filepath.Join(m.cfg.DataDir, "node"), 0)
+			continue
 		case <-tick.C:
 		}
 		_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space

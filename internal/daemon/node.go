@@ -84,6 +84,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open checkpoints: %w", err)
 	}
+	saves.GrowDisk = d.disk.grow
 	parts.journal, parts.history = jr, past
 	deps := agent.Deps{
 		Journal: jr, Engine: parts.engine, Network: parts.network, Images: images, Snapshots: saves, Sentries: parts.sentries,
@@ -254,7 +255,7 @@ func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
 	}
 	images, err := image.New(image.Config{
 		Dir: d.path("node", "images"), CacheDir: d.cfg.CacheDir, Guest: guest, Logger: d.log, ResponseTimeout: d.cfg.RegistryTimeout,
-		Outbound: d.outboundRules(),
+		Outbound: d.outboundRules(), GrowDisk: d.disk.grow,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open images: %w", err)
@@ -278,7 +279,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
 		ReportInterval: d.cfg.NodeHeartbeat, IdleCPUPercent: d.cfg.IdleCPU,
-		DiskPressure: d.disk.pressure, VolumeFreeBytes: d.disk.freeForVolumes,
+		DiskPressure: d.disk.pressure, VolumeFreeBytes: d.disk.freeForVolumes, GrowDisk: d.disk.grow, GrowableBytes: d.disk.growable,
 	}
 }
 

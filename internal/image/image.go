@@ -60,6 +60,8 @@ type Config struct {
 	CacheBytes int64
 	// Outbound limits the registry addresses of Restricted requests.
 	Outbound safedial.Rules
+	// GrowDisk, if set, enlarges a directory's file system before a large import.
+	GrowDisk func(dir string, bytes int64)
 }
 
 // Request describes a build. Concurrent identical requests share one build.

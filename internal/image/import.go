@@ -161,6 +161,9 @@ func (im *Import) checkRecord(record *Image) error {
 		}
 		return errdefs.Conflictf("image %s has %d bytes, but its partial download had %d and was discarded", im.digest, record.Bytes, had)
 	}
+	if grow := im.store.cfg.GrowDisk; grow != nil {
+		grow(im.dir, record.Bytes-im.have+spareBytes)
+	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(im.dir, &st); err != nil {
 		return fmt.Errorf("fetch image %s: %w", im.digest, err)

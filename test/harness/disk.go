@@ -17,17 +17,28 @@ import (
 // deleted with the host.
 func (m *Machine) disk(size string) {
 	m.lab.tb.Helper()
-	image := filepath.Join(m.Dir, "disk.img")
-	err := os.MkdirAll(m.DataDir(), 0o700)
+	mountDisk(m.lab.tb, m.Dir, m.DataDir(), size)
+}
+
+// UseDisk puts the data directory on a new, sparse ext4 file system. Call it before the first start.
+func (d *Daemon) UseDisk(size string) {
+	d.tb.Helper()
+	mountDisk(d.tb, d.Dir, d.DataDir(), size)
+}
+
+func mountDisk(tb testing.TB, dir, at, size string) {
+	tb.Helper()
+	image := filepath.Join(dir, "disk.img")
+	err := os.MkdirAll(at, 0o700)
 	for _, args := range [][]string{
-		{"truncate", "-s", size, image}, {"mkfs.ext4", "-q", "-F", "-m", "0", image}, {"mount", "-o", "loop", image, m.DataDir()},
+		{"truncate", "-s", size, image}, {"mkfs.ext4", "-q", "-F", "-m", "0", image}, {"mount", "-o", "loop,noinit_itable", image, at},
 	} {
 		if err == nil {
 			err = command(args...)
 		}
 	}
 	if err != nil {
-		m.lab.tb.Fatalf("%s: create disk: %v", m.Name, err)
+		tb.Fatalf("create a disk for %s: %v", at, err)
 	}
 }
 

@@ -52,12 +52,26 @@ func Binary(tb testing.TB) string {
 func NeedRoot(tb testing.TB) {
 	tb.Helper()
 	if os.Geteuid() == 0 {
+		usePlainStorage(tb)
 		return
 	}
 	if os.Getenv("REQUIRE_HOSTS") == "1" { //nolint:forbidigo // a setting of the tests
 		tb.Fatal("this test needs root")
 	}
 	tb.Skip("this test needs root")
+}
+
+// usePlainStorage makes the test's daemons use plain directories unless a flag or CLOISTER_STORAGE selects other storage. The default
+// depends on the host's disk, and takes 12 GiB per daemon. Benchmarks keep the default.
+func usePlainStorage(tb testing.TB) {
+	tb.Helper()
+	const name = "CLOISTER_STORAGE"
+	if _, benchmark := tb.(*testing.B); benchmark || os.Getenv(name) != "" { //nolint:forbidigo // a setting of the tests
+		return
+	}
+	if err := os.Setenv(name, "dir"); err != nil { //nolint:usetesting // Setenv of a test excludes parallel subtests
+		tb.Fatal(err)
+	}
 }
 
 // Daemon is a `cloister up` process that belongs to a test.
@@ -247,6 +261,7 @@ func (d *Daemon) purge() {
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()
 	}
+	unmount(d.tb, d.DataDir())
 	if err := os.RemoveAll(d.Dir); err != nil {
 		d.tb.Error(err)
 	}

@@ -27,6 +27,7 @@ mkdir -p "$dir"/etc "$dir"/work "$dir"/varlib "$dir"/work2 "$dir"/bin "$dir"/dat
 mount -t overlay etc -o "lowerdir=/etc,upperdir=$dir/etc,workdir=$dir/work" /etc
 mount -t overlay varlib -o "lowerdir=/var/lib,upperdir=$dir/varlib,workdir=$dir/work2" /var/lib
 mount --bind "$dir/bin" /usr/local/bin
+mount --bind /dev/null /usr/sbin/mkfs.xfs # so that the default storage is a plain directory
 mkdir -p /var/lib/cloister
 mount --bind "$dir/data" /var/lib/cloister
 own=$dir/vartmp$(echo "$dir" | sed 's|^/var/tmp||')

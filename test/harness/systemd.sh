@@ -26,6 +26,8 @@ done
 mkdir -p "$dir/local/bin"
 mount --bind "$dir/local" usr/local
 mount --bind "$share" ".$share"
+# The default storage is a plain directory until a test unmounts this.
+mount --bind /dev/null usr/sbin/mkfs.xfs
 
 mount -t tmpfs -o mode=755 tmpfs run
 mount -t tmpfs -o mode=755 tmpfs dev

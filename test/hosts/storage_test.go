@@ -59,8 +59,8 @@ func TestStorageImage(t *testing.T) {
 	for _, sig := range []os.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		t.Run("files outlive a daemon that ends by "+sig.String(), func(t *testing.T) {
 			d.Signal(sig)
-			if sig == syscall.SIGKILL { // the image is used even without the flag
-				d.Flags = slices.DeleteFunc(d.Flags, func(s string) bool { return s == "--storage" || s == "image" || s == "--storage-size" || s == "2GiB" })
+			if sig == syscall.SIGKILL { // the default uses an existing image
+				d.Flags[slices.Index(d.Flags, "image")] = "auto"
 			}
 			d.Up()
 			mounted(t)
@@ -71,7 +71,7 @@ func TestStorageImage(t *testing.T) {
 	}
 	t.Run("another storage type is rejected", func(t *testing.T) {
 		d.Signal(syscall.SIGTERM)
-		out, err := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"up", "--storage", "dir"}, d.Flags...)...).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), harness.Binary(t), slices.Concat([]string{"up"}, d.Flags, []string{"--storage", "dir", "--storage-size", "0"})...).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), "storage.img") {
 			t.Errorf("up --storage dir: %v: %s; want an error that names the image", err, out)
 		}
@@ -107,21 +107,105 @@ func TestStorageImage(t *testing.T) {
 	})
 }
 
-// TestStorageImageRejectsExistingData checks that a storage image does not hide the contents of an existing data directory.
+// TestStorageImageRejectsExistingData checks that a storage image does not hide the contents of an existing data directory, and that
+// migrate-storage moves them into one.
 func TestStorageImageRejectsExistingData(t *testing.T) {
-	d := harness.New(t, "--pool-max", "0", "--pool-min", "0")
+	d := harness.New(t, "--storage", "auto")
+	d.UseDisk("20G") // too small for an image by default
 	d.Up()
-	kept := create(t, d)
+	c := d.Client()
+	if _, err := c.CreateVolume(t.Context(), client.CreateVolumeRequest{Name: "data", SizeBytes: 64 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	kept, err := c.CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: 900, Volumes: []client.VolumeMount{{Volume: "data", Path: "/data"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	run(t, d, kept.ID, "sleep 36000 </dev/null >/dev/null 2>&1 & echo $! > pid; head -c 9000000 /dev/urandom > a; cat a > /data/a; sha256sum a /data/a > sums")
 	d.Signal(syscall.SIGTERM)
-	cmd := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"up", "--storage", "image"}, d.Flags...)...)
-	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "plain directory") {
-		t.Errorf("up --storage image on a plain directory: %v: %s; want an error that names the cause", err, out)
+	for want, args := range map[string][]string{"plain directory": {"up", "--storage", "image"}, kept.ID + " is running": {"migrate-storage"}} {
+		cmd := exec.CommandContext(t.Context(), harness.Binary(t), slices.Concat(args[:1], d.Flags, args[1:])...)
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%q: %v: %s; want an error with %q", args, err, out, want)
+		}
 	}
 	d.Up()
 	run(t, d, kept.ID, "cat /dev/null")
-	if got := imageMounts(t, d); len(got) != 0 {
-		t.Errorf("mounts and loop devices: %q; want none", got)
+	if _, err := os.Stat(filepath.Join(d.DataDir(), "storage.img")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the image: %v; want none", err)
 	}
+
+	if _, err := c.PauseSandbox(t.Context(), kept.ID, "memory"); err != nil {
+		t.Fatal(err)
+	}
+	d.Signal(syscall.SIGTERM)
+	if out, code := d.CLI(t.Context(), append([]string{"migrate-storage"}, d.Flags...)...); code != 0 {
+		t.Fatalf("migrate-storage: exit code %d: %s", code, out)
+	}
+	d.Up()
+	if _, err := c.ResumeSandbox(t.Context(), kept.ID, client.ResumeSandboxRequest{TimeoutSeconds: 900}); err != nil {
+		t.Fatal(err)
+	}
+	run(t, d, kept.ID, "kill -0 $(cat pid) && sha256sum -c sums")
+	run(t, d, create(t, d).ID, "cat /dev/null")
+	checkPauseSharesBlocks(t, d)
+}
+
+// TestDefaultStorage checks that a new data directory on ext4 gets an image, which grows for a large volume and for a guest's files.
+func TestDefaultStorage(t *testing.T) {
+	d := harness.New(t, "--storage", "auto", "--pool-max", "0", "--pool-min", "0")
+	d.UseDisk("64G")
+	d.Up()
+	checkPauseSharesBlocks(t, d)
+	node := filepath.Join(d.DataDir(), "node")
+	if _, err := d.Client().CreateVolume(t.Context(), client.CreateVolumeRequest{Name: "large", SizeBytes: 20 << 30}); err != nil {
+		t.Errorf("create a volume that is larger than the image: %v", err)
+	}
+	filler, err := os.Create(filepath.Join(node, "filler"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(syscall.Fallocate(int(filler.Fd()), 0, 0, 9<<30), filler.Close()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, func() error {
+		if free := freeIn(t, node); free < 9<<30 {
+			return fmt.Errorf("%d MiB are free in the image", free>>20)
+		}
+		return nil
+	})
+}
+
+// checkPauseSharesBlocks checks that the checkpoint of a paused sandbox shares its files' blocks with a snapshot of it.
+func checkPauseSharesBlocks(t *testing.T, d *harness.Daemon) {
+	t.Helper()
+	s := create(t, d)
+	run(t, d, s.ID, "head -c 16000000 /dev/urandom > big")
+	if out, code := d.CLI(t.Context(), "sandbox", "snapshot", s.ID); code != 0 {
+		t.Fatalf("snapshot: exit code %d: %s", code, out)
+	}
+	if _, err := d.Client().PauseSandbox(t.Context(), s.ID, "memory"); err != nil {
+		t.Fatal(err)
+	}
+	sharing := 0
+	for _, dir := range checkpoints(t, d) {
+		out, _ := exec.CommandContext(t.Context(), "filefrag", "-v", filepath.Join(dir, "state", "pages.img")).Output() // not every entry is a checkpoint
+		if strings.Contains(string(out), "shared") {
+			sharing++
+		}
+	}
+	if sharing < 2 {
+		t.Errorf("%d checkpoints have shared blocks; want at least 2", sharing)
+	}
+}
+
+func freeIn(t *testing.T, dir string) int64 {
+	t.Helper()
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(dir, &st); err != nil {
+		t.Fatal(err)
+	}
+	return int64(st.Bavail) * st.Bsize
 }
 
 // TestStorageImageKilled kills the first start while it creates and mounts the image. The next start must succeed.

@@ -1,5 +1,5 @@
 // Package daemoncmd implements the CLI commands that start and stop the daemon on this host: up, server, run, join, launch, resume,
-// down and leave. It also implements env, connect and forget, which read or change that daemon's configuration.
+// down, leave and migrate-storage. It also implements env, connect and forget, which read or change that daemon's configuration.
 //
 // A daemon runs in the foreground, as a detached process, or under systemd. Its settings combine the host's files, the last start and
 // the command's flags.
@@ -19,6 +19,6 @@ func Commands(a *command.App) []*cobra.Command {
 	c := commands{a}
 	return []*cobra.Command{
 		c.upCommand(), c.serverCommand(), c.runCommand(), c.joinCommand(), c.launchCommand(), c.resumeCommand(),
-		c.downCommand(), c.leaveCommand(), c.envCommand(), c.connectCommand(), c.forgetCommand(), c.podCommand(),
+		c.downCommand(), c.leaveCommand(), c.envCommand(), c.connectCommand(), c.forgetCommand(), c.podCommand(), c.migrateStorageCommand(),
 	}
 }

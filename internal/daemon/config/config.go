@@ -20,8 +20,8 @@ import (
 type Config struct {
 	DataDir     string `name:"data-dir" group:"General" help:"directory for all of Cloister's state"`
 	CacheDir    string `name:"cache-dir" help:"directory for cached downloads, which are safe to delete; default: cache in the data directory"`
-	Storage     string `name:"storage" help:"storage for sandbox files: dir (the data directory), image (storage.img in it, an XFS file system on which pause, resume, snapshot and fork use reflinks instead of copies), or auto (whichever the data directory already uses; dir for a new one)"`
-	StorageSize Size   `name:"storage-size" help:"size of storage.img, which is allocated in full; can be increased later; 0 means half of the free space when the image is created"`
+	Storage     string `name:"storage" help:"storage for sandbox files: dir (the data directory), image (storage.img in it, an XFS file system on which pause, resume, snapshot and fork use reflinks instead of copies), or auto (whichever the data directory already uses; image for a new one on ext4 with xfsprogs and 24 GiB free, otherwise dir)"`
+	StorageSize Size   `name:"storage-size" help:"fixed size of storage.img; can be increased later; 0 lets the image grow on demand"`
 	NodeName    string `name:"node-name" help:"name of this host in the cluster; default: its hostname"`
 
 	ServerOnly bool `name:"server-only" help:"make cloister run, and therefore the systemd unit, start a server without a node on a host that has not joined a cluster"`

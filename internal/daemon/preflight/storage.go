@@ -98,7 +98,7 @@ func evalStorage(dataDir string, f storageFacts) []Finding {
 		return []Finding{fail("reflinks", fmt.Sprintf("%s is mounted, but files cannot be cloned there: %v", f.dir, f.clone), "run `cloister down`, unmount "+f.dir+", and start again")}
 	}
 	return []Finding{warn("reflinks", fmt.Sprintf("%s cannot clone files (%v): %s", f.dir, f.clone, noReflinksCost),
-		"run `cloister up --storage image` with a new data directory, or put "+dataDir+" on XFS (mkfs.xfs -m reflink=1) or btrfs")}
+		"install xfsprogs and run `cloister migrate-storage`, or use --storage image for a new data directory, or put "+dataDir+" on XFS (mkfs.xfs -m reflink=1) or btrfs")}
 }
 
 // evalImage checks whether storage.img can be created and mounted.

@@ -83,9 +83,10 @@ func assemble(cfg Config, d *Deps) *Agent {
 		clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}
-	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{dir: cfg.ScratchDir}}
+	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{dir: cfg.ScratchDir, growable: cfg.GrowableBytes}}
 	a.Manager = volume.New(volume.Config{
-		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts, Free: cfg.VolumeFreeBytes, Bucket: d.Bucket, Log: d.Logger,
+		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
+		Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
 	})
 	a.guests = &guests{
 		used:     cputime.NewMeter(),

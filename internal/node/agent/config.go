@@ -95,6 +95,10 @@ type Config struct {
 	StorageSecrets, StorageMounts string
 	// VolumeFreeBytes returns how many more bytes volumes may use on a directory's disk. Default: all free space.
 	VolumeFreeBytes func(dir string) (int64, error)
+	// GrowDisk, if set, enlarges a directory's file system so that bytes are free.
+	GrowDisk func(dir string, bytes int64)
+	// GrowableBytes returns by how much the file system of ScratchDir can still grow. Default: 0.
+	GrowableBytes func() int64
 	// MaxBuilds limits concurrent builds. Further builds are queued. Default: the number of CPUs.
 	MaxBuilds int
 
@@ -148,9 +152,6 @@ func withDefaults(c Config) Config {
 	if len(c.GuestArgs) == 0 {
 		c.GuestArgs = []string{"/usr/local/bin/cloister-guest"}
 	}
-	if c.GuestVersion == "" {
-		c.GuestVersion = "0.6.13"
-	}
 	if c.DiskPressure == nil {
 		c.DiskPressure = func() string { return "" }
 	}
@@ -164,9 +165,14 @@ func withDefaults(c Config) Config {
 		info, _ := os.ReadFile("/proc/cpuinfo")
 		c.CPUFeatures = cpuFlags(info)
 	}
+	if c.GrowableBytes == nil {
+		c.GrowableBytes = func() int64 { return 0 }
+	}
 	if c.Machine == (types.Resources{}) {
 		c.Machine = hostResources(c.ScratchDir)
+		c.Machine.DiskBytes += c.GrowableBytes()
 	}
+	orDefault(&c.GuestVersion, "0.6.13")
 	orDefault(&c.GuestPort, 49983)
 	orDefault(&c.MaxStarting, 2*runtime.GOMAXPROCS(0))
 	orDefault(&c.MaxWaiting, 1000)

@@ -29,7 +29,8 @@ type usedShares struct{ cpu, memory, disk float64 }
 
 // meter measures the host's usage.
 type meter struct {
-	dir string // a directory on the measured file system
+	dir      string       // a directory on the measured file system
+	growable func() int64 // the bytes by which it can grow
 
 	mu          sync.Mutex
 	at          time.Time
@@ -51,7 +52,7 @@ func (m *meter) now() usedShares {
 	}
 	stat, _ := os.ReadFile("/proc/stat")
 	info, _ := os.ReadFile("/proc/meminfo")
-	memory, disk := memoryShare(info), diskShare(m.dir)
+	memory, disk := memoryShare(info), diskShare(m.dir, m.growable())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.updateCPU(stat)
@@ -105,13 +106,14 @@ func memoryShare(info []byte) float64 {
 }
 
 // diskShare returns the used fraction of a file system as df computes it, without the blocks reserved for root.
-func diskShare(dir string) float64 {
+// The bytes by which it can grow count as free.
+func diskShare(dir string, growable int64) float64 {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil || st.Blocks == 0 {
 		return 0
 	}
-	used := st.Blocks - st.Bfree
-	return float64(used) / float64(max(1, used+st.Bavail))
+	used := float64(st.Blocks - st.Bfree)
+	return used / max(1, used+float64(st.Bavail)+float64(growable/st.Bsize))
 }
 
 // cpuFlags returns the flags of the first CPU in /proc/cpuinfo.

@@ -133,6 +133,9 @@ func (im *Import) Begin(head *Head) error {
 
 // checkSpace rejects a checkpoint that does not fit on the disk, before the disk fills up.
 func (im *Import) checkSpace(bytes int64) error {
+	if grow := im.store.GrowDisk; grow != nil {
+		grow(im.path(), bytes+spareBytes)
+	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(im.path(), &st); err != nil {
 		return fmt.Errorf("get checkpoint %s: %w", im.id, err)

@@ -36,6 +36,9 @@ const (
 
 // Store is a directory of checkpoints.
 type Store struct {
+	// GrowDisk, if set, enlarges a directory's file system before a large import. Set it before the first use.
+	GrowDisk func(dir string, bytes int64)
+
 	dir string
 	log *slog.Logger
 

@@ -29,7 +29,7 @@ import (
 type Disk struct {
 	// image is the backing file and node is the mount point. Both are absolute and free of symbolic links.
 	image, node string
-	// size is the desired size of the file system in bytes. 0 keeps the current size.
+	// size is the desired size of the file system in bytes. 0 lets it grow on demand.
 	size int64
 	log  *slog.Logger
 }
@@ -37,7 +37,7 @@ type Disk struct {
 // minImageBytes is the minimum size that mkfs.xfs accepts plus a margin, in bytes.
 const minImageBytes = 512 << 20
 
-// Values of [Settings.Mode]. With any other value the data directory keeps its current layout.
+// Values of [Settings.Mode]. With any other value, a data directory keeps its layout, and a new one gets an image if it profits.
 const (
 	modeDir   = "dir"
 	modeImage = "image"
@@ -48,7 +48,7 @@ type Settings struct {
 	DataDir string
 	// Mode is the value of the storage setting.
 	Mode string
-	// Size is the image's size in bytes. 0 keeps the current size, or chooses one for a new image.
+	// Size is the image's size in bytes. 0 lets it grow on demand.
 	Size int64
 }
 
@@ -72,18 +72,31 @@ func Prepare(ctx context.Context, cfg Settings, log *slog.Logger, making func())
 	if err != nil {
 		return err
 	}
+	if err := errors.Join(s.abortMigration(ctx), s.finishMigration()); err != nil {
+		return err
+	}
 	has, err := s.inspect()
 	if err != nil {
 		return err
 	}
 	wanted, err := choose(cfg.Mode, cfg.DataDir, has)
-	if err != nil || !wanted {
+	switch {
+	case err != nil:
 		return err
-	}
-	if has.image {
+	case has.image:
 		return s.open(ctx)
+	case !wanted && !profits(cfg):
+		return nil
 	}
 	making()
+	if err = s.createAndOpen(ctx); err != nil && !wanted && ctx.Err() == nil {
+		log.WarnContext(ctx, "cannot use a storage image, so pauses and forks copy files", slog.Any("err", err))
+		return nil
+	}
+	return err
+}
+
+func (s Disk) createAndOpen(ctx context.Context) error {
 	if err := s.create(ctx); err != nil {
 		return fmt.Errorf("create %s: %w", s.image, err)
 	}
@@ -131,76 +144,76 @@ func choose(setting, dir string, has dirState) (image bool, err error) {
 	case setting == modeDir && has.image:
 		return false, errdefs.Conflictf("storage %q: the sandboxes and templates of data directory %s are in its %s: omit the setting, %s", setting, dir, imageFile, again)
 	case setting == modeImage && has.plain:
-		return false, errdefs.Conflictf("storage %q: data directory %s already stores its sandboxes and templates in a plain directory: omit the setting, %s", setting, dir, again)
+		return false, errdefs.Conflictf("storage %q: data directory %s already stores its sandboxes and templates in a plain directory: omit the setting, or run `cloister migrate-storage`", setting, dir)
 	}
 	return has.image || setting == modeImage, nil
 }
 
 // Wanted reports whether a start with these settings would use an image.
 func Wanted(cfg Settings) bool {
-	return cfg.Mode == modeImage || imageIn(cfg.DataDir)
+	return cfg.Mode == modeImage || HasImage(cfg.DataDir) || profits(cfg)
 }
 
-func imageIn(dataDir string) bool {
+// HasImage reports whether a data directory has a storage image.
+func HasImage(dataDir string) bool {
 	_, err := os.Stat(filepath.Join(dataDir, imageFile))
 	return err == nil
 }
 
 // create creates the image. It gets its final name only when it is complete.
-func (s Disk) create(ctx context.Context) (err error) {
-	size := s.size
-	if size == 0 {
-		size, err = defaultImage(filepath.Dir(s.image))
-	} else {
-		err = s.checkSpace(size)
-	}
+func (s Disk) create(ctx context.Context) error {
+	size, err := s.sizeFor(0)
 	if err != nil {
 		return err
 	}
-	mkfs, err := exec.LookPath("mkfs.xfs")
+	if err = s.format(ctx, size); err == nil {
+		err = durable.Move(s.unfinished(), s.image)
+	}
 	if err != nil {
-		return errdefs.Unsupportedf("mkfs.xfs is not installed: `apt-get install -y xfsprogs` (or your distribution's package xfsprogs)")
-	}
-	half := s.image + ".new"
-	if err := os.Remove(half); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(half)
-		}
-	}()
-	if err := makeSparse(half, size); err != nil {
-		return err
-	}
-	// The sector size matches the loop device's block size. Smaller sectors would cause read-modify-write cycles.
-	if err := runTool(ctx, mkfs, "-q", "-m", "reflink=1", "-s", fmt.Sprintf("size=%d", loopBlock), half); err != nil {
-		return err
-	}
-	if err := allocate(half, 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // after mkfs, which punches holes
-		return err
-	}
-	if err := durable.Move(half, s.image); err != nil {
+		_ = os.Remove(s.unfinished()) // may not exist
 		return err
 	}
 	s.log.InfoContext(ctx, "storage image created", slog.String("path", s.image), slog.Int64("bytes", size))
 	return nil
 }
 
-// defaultImage returns half of the free space in dir, rounded down to whole GiB if it exceeds 1 GiB.
-func defaultImage(dir string) (int64, error) {
+// unfinished returns the path of an image that is being created.
+func (s Disk) unfinished() string { return s.image + ".new" }
+
+// format creates the unfinished image with an empty file system.
+func (s Disk) format(ctx context.Context, size int64) error {
+	mkfs, err := exec.LookPath("mkfs.xfs")
+	if err != nil {
+		return errdefs.Unsupportedf("mkfs.xfs is not installed: `apt-get install -y xfsprogs` (or your distribution's package xfsprogs)")
+	}
+	if err := makeSparse(s.unfinished(), size); err != nil {
+		return err
+	}
+	// The sector size matches the loop device's block size. Smaller sectors would cause read-modify-write cycles.
+	// Growth adds allocation groups of the same size, so two large ones keep their number low.
+	if err := runTool(ctx, mkfs, "-q", "-m", "reflink=1", "-d", "agcount=2", "-s", fmt.Sprintf("size=%d", loopBlock), s.unfinished()); err != nil {
+		return err
+	}
+	if err := allocate(s.unfinished(), 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // after mkfs, which punches holes
+		return err
+	}
+	return nil
+}
+
+// sizeFor returns the size of a new image for data bytes of files.
+func (s Disk) sizeFor(data int64) (int64, error) {
+	if s.size != 0 {
+		return s.size, s.checkSpace(s.size)
+	}
+	dir := filepath.Dir(s.image)
 	free, err := FreeBytes(dir)
 	if err != nil {
 		return 0, err
 	}
-	size := free / 2
-	if size > 1<<30 {
-		size -= size % (1 << 30)
+	if need := data + 2*minImageBytes; free < need {
+		return 0, errdefs.Exhaustedf("%s are free in %s: an image needs at least %s", types.FormatBytes(free), dir, types.FormatBytes(need))
 	}
-	if size < minImageBytes {
-		return 0, errdefs.Exhaustedf("%d MiB are free in %s: an image needs at least %d MiB", free>>20, dir, int64(minImageBytes)>>20*2)
-	}
-	return size, nil
+	return (data + min(initialBytes, (free-data)/2)) / growthUnit * growthUnit, nil
 }
 
 // checkSpace checks that the host's disk has space for the image to grow to its full size. Otherwise guests would lose data: the image's file
@@ -295,9 +308,14 @@ func (s Disk) grow(ctx context.Context) error {
 	if s.size == 0 {
 		return nil
 	}
+	return s.fillFile(ctx)
+}
+
+// fillFile expands the mounted file system to the size of its file.
+func (s Disk) fillFile(ctx context.Context) error {
 	tool, err := exec.LookPath("xfs_growfs")
 	if err != nil {
-		return errdefs.Unsupportedf("storage-size is set, but xfs_growfs is not installed: `apt-get install -y xfsprogs`, or omit the setting")
+		return errdefs.Unsupportedf("cannot grow %s: xfs_growfs is not installed: `apt-get install -y xfsprogs`", s.image)
 	}
 	if err := s.updateCapacity(); err != nil {
 		return err
@@ -360,15 +378,18 @@ func (s Disk) close(ctx context.Context) error {
 	}
 }
 
-// Purge unmounts and deletes the image, and any incomplete image from an interrupted start.
+// Purge unmounts and deletes the image, and what an interrupted start or migration has left.
 func (s Disk) Purge(ctx context.Context) error {
 	if _, err := os.Stat(s.image); err == nil {
 		if err := s.close(ctx); err != nil {
 			return err
 		}
 	}
-	for _, name := range []string{s.image, s.image + ".new"} {
-		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.abortMigration(ctx); err != nil {
+		return err
+	}
+	for _, name := range []string{s.image, s.node + oldSuffix} {
+		if err := os.RemoveAll(name); err != nil {
 			return fmt.Errorf("remove storage image: %w", err)
 		}
 	}
@@ -386,32 +407,4 @@ func (s Disk) OpenForPurge(ctx context.Context) {
 	if err != nil {
 		s.log.WarnContext(ctx, "storage image is unreadable, deleting it unread", slog.Any("err", err))
 	}
-}
-
-// FreeBytes returns the free space in a directory's file system.
-func FreeBytes(dir string) (int64, error) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, fmt.Errorf("read disk size of %s: %w", dir, err)
-	}
-	return int64(st.Bavail) * st.Bsize, nil //nolint:gosec // no disk has 2^63 bytes
-}
-
-// FreeForNode returns how many bytes the node can still write. A sparse image may report more free space than the disk below it has.
-func FreeForNode(dataDir string) (int64, error) {
-	below, err := FreeBytes(dataDir)
-	if err != nil {
-		return 0, err
-	}
-	in, err := FreeBytes(filepath.Join(dataDir, "node"))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return below, nil
-	case err != nil:
-		return 0, err
-	}
-	if _, holes := measure(filepath.Join(dataDir, imageFile)); holes > 0 {
-		return min(in, below), nil
-	}
-	return in, nil // an allocated image, a plain directory, or a disk that the administrator mounted there
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// hostSpare is the free space in bytes that Reserve leaves on the host's disk. The daemon needs 3 GiB to start.
+// hostSpare is the free space in bytes that Reserve and Grow leave on the host's disk. The daemon needs 3 GiB to start.
 const hostSpare = 4 << 30
 
 // Reserve allocates the holes of a data directory's image, if it has one. XFS accepts a write before it reaches the host's disk, so a

@@ -30,7 +30,7 @@ func TestFullHostDiskLosesNothing(t *testing.T) {
 	if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file has changed: %d bytes, %v", len(got), err)
 	}
-	if free, err := FreeForNode(dir); err != nil || free < minImageBytes/2 {
+	if free, err := FreeForNode(Settings{DataDir: dir}); err != nil || free < minImageBytes/2 {
 		t.Errorf("free for the node: %d bytes, %v; want the image's free space", free, err)
 	}
 }

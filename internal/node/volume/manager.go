@@ -40,6 +40,8 @@ type Config struct {
 	Secrets, Mounts string
 	// Free returns how many more bytes volumes may use on a directory's disk. Default: all free space.
 	Free func(dir string) (int64, error)
+	// Grow, if set, enlarges a directory's file system before a volume is allocated there.
+	Grow func(dir string, bytes int64)
 	Log  *slog.Logger
 }
 

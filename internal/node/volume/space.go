@@ -37,8 +37,12 @@ func (k *Manager) allocate(path string, size int64) error {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return err
 	}
-	if more := size - st.Blocks*512; more > free {
+	more := size - st.Blocks*512
+	if more > free {
 		return errdefs.Exhaustedf("the disk has no space for a volume of %s: it needs %s, and %s are available for volumes", types.FormatBytes(size), types.FormatBytes(more), types.FormatBytes(max(free, 0)))
+	}
+	if k.cfg.Grow != nil {
+		k.cfg.Grow(filepath.Dir(path), more)
 	}
 	err = unix.Fallocate(int(f.Fd()), 0, 0, size)
 	switch {

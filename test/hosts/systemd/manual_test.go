@@ -153,10 +153,11 @@ func (m *manual) oneHost(t *testing.T) {
 	h.Write("/etc/cloister.yaml", m.find(t, "configure", "# /etc/cloister.yaml").text)
 	m.find(t, "configure", "doctor --config").rest(h, "/srv/cloister")
 	h.ok("rm /etc/cloister.yaml")
+	h.ok("cloister up --detach && umount /usr/sbin/mkfs.xfs")
 	m.find(t, "use-reflinks", "cloister doctor").rest(h, "reflinks")
-	m.find(t, "use-reflinks", "--storage image").rest(h, "Cloister is ready")
+	m.find(t, "use-reflinks", "cloister migrate-storage").rest(h, "storage.img", "Cloister is ready")
 	m.find(t, "use-reflinks", "cloister bench").rest(h)
-	h.ok("cloister down --purge --yes")
+	h.ok("cloister down --purge --yes && mount --bind /dev/null /usr/sbin/mkfs.xfs")
 
 	m.installUnit(t, h)
 	id := h.ok("cloister sandbox create --timeout 1h")
