@@ -154,6 +154,7 @@ func TestRemoveTemplate(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			synctest.Wait() // the reconcile loop can be the one that deletes the image
 		}
 		remove("t1")
 		if _, err := m.images.Path(digestOf("same")); err != nil {
