@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/urlpath"
 	"github.com/cloister-dev/cloister/internal/proxy/h1"
 )
 
@@ -81,7 +82,7 @@ func setTarget(q *head, h *h1.Head, k *stringCache) error {
 	if u.Host != "" {
 		q.host = u.Host
 	}
-	q.path, q.query = u.EscapedPath(), u.RawQuery
+	q.path, q.query = urlpath.Escaped(u), u.RawQuery
 	if q.path == "" && u.Host != "" && u.Opaque == "" {
 		q.path = "/"
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/urlpath"
 )
 
 // The headers that select a sandbox if the host name does not.
@@ -57,7 +58,7 @@ type fields interface {
 
 // headOf returns the head of r. A request target that is not a path is ErrInvalid.
 func headOf(r *http.Request) (head, error) {
-	escaped := r.URL.EscapedPath()
+	escaped := urlpath.Escaped(r.URL)
 	if r.URL.Opaque != "" || !strings.HasPrefix(escaped, "/") {
 		return head{}, errdefs.Invalidf("request target %.80q: expected a path that begins with /", r.RequestURI)
 	}

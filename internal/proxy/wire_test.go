@@ -21,6 +21,16 @@ func (r *rig) dialRaw(tb testing.TB) net.Conn {
 	return c
 }
 
+func TestEscapesReachTheGuest(t *testing.T) {
+	r := newRig(t, nil)
+	r.listen(t, testID, 8000, echoRequestLine("8000"))
+	conn := r.dialRaw(t)
+	_, _ = fmt.Fprintf(conn, "GET /a%%2Fb|c HTTP/1.1\r\nHost: 8000-%s.t\r\nConnection: close\r\n\r\n", testID)
+	if got, err := io.ReadAll(conn); !strings.Contains(string(got), " /a%2Fb%7Cc") {
+		t.Errorf("response %q, error %v", got, err)
+	}
+}
+
 // TestHostileHeads sends ambiguous and oversized request heads.
 func TestHostileHeads(t *testing.T) {
 	r := newRig(t, nil)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/lib/socket"
+	"github.com/cloister-dev/cloister/internal/lib/urlpath"
 	"github.com/cloister-dev/cloister/internal/node/egress/policy"
 )
 
@@ -191,11 +192,7 @@ func setPath(u *url.URL, raw string) {
 		return
 	}
 	// Any other Opaque could be sent as an absolute URL with another host, or split the request line.
-	parts := strings.Split(raw, "%")
-	for i, part := range parts {
-		parts[i] = (&url.URL{Path: part, RawPath: part}).EscapedPath()
-	}
-	u.Opaque, u.RawPath = "", strings.Join(parts, "%")
+	u.Opaque, u.RawPath = "", urlpath.Escaped(&url.URL{Path: u.Path, RawPath: raw})
 }
 
 // countingConn counts the bytes of an upstream connection.
