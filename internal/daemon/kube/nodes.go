@@ -35,7 +35,8 @@ const (
 func nextAction(n *client.Node, unschedulable bool, guard *object) action {
 	evicted := guard != nil && guard.Metadata.DeletionTimestamp != ""
 	ended := n.Drain != nil && !n.Drain.DoneAt.IsZero()
-	drained := unschedulable && ended && n.Drain.Error == "" && n.Sandboxes == 0
+	moved := unschedulable && ended && n.Drain.Error == "" && n.Sandboxes == 0
+	drained := moved && n.VMMemoryBytes == 0
 	switch {
 	case unschedulable && !n.Cordoned:
 		return cordon
@@ -46,6 +47,7 @@ func nextAction(n *client.Node, unschedulable bool, guard *object) action {
 	case n.State == "down": // its sandboxes may still run
 	case guard == nil && !drained:
 		return createGuard
+	case moved && !drained: // a drain does not move VMs, so the operator must
 	case evicted && drained && !n.StateAt.After(n.Drain.DoneAt): // a drain also ends while its node is down
 		return deleteGuard
 	case evicted && (n.Drain == nil || ended):
