@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
 import { ada, uniqueName, more, row, visitor } from './people.ts'
 import { checkAppearance } from './look.ts'
@@ -57,6 +58,9 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await expect.poll(() => sent.join()).toContain('0000007a')
   await page.getByRole('link', { name: 'Summary' }).click()
   await expect(page.locator('.fact', { hasText: /^Node/ })).toContainText('server')
+  const [screenshot] = await Promise.all([page.waitForEvent('download'), more(page, 'Save screenshot')])
+  expect(screenshot.suggestedFilename()).toBe(`${name}.png`)
+  expect(readFileSync(await screenshot.path()).toString('latin1', 1, 4)).toBe('PNG')
   await page.getByRole('link', { name: 'Serial console' }).click()
   await expect(page.getByText('Connected')).toBeVisible()
   await page.keyboard.type('hello')

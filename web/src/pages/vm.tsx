@@ -45,7 +45,7 @@ export function VMPage() {
       <Tabs name={item?.name ?? id} chosen={tab} of={tabs} />
       {tab === 'ports' && item?.closed_ports && <p className="notice">{t.vms.portsClosed}</p>}
       <Load from={found}>
-        {vm => <Suspense fallback={<Skeleton />}>{Part ? <Part vm={vm} /> : <VMTab vm={vm} tab={tab} />}</Suspense>}
+        {vm => <Suspense fallback={<Skeleton />}>{Part ? <Part vm={vm} /> : <VMTab vm={vm} tab={tab} hasCLI />}</Suspense>}
       </Load>
     </Page>
   )

@@ -8,9 +8,9 @@ export function saveText(name: string, text: string) {
 }
 
 /** Starts a download that the browser streams to disk. */
-export function saveURL(url: string) {
+export function saveURL(url: string, name = '') {
   const link = document.createElement('a')
   link.href = url
-  link.download = ''
+  link.download = name
   link.click()
 }

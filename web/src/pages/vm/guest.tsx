@@ -25,10 +25,12 @@ export function GuestTab({ id, tab, proxy }: Props & { id: string }) {
 }
 
 /** A tab that shows the inside of a VM. */
-export function VMTab({ vm, tab, proxy, password }: Props & { vm: VM; password?: string }) {
+export function VMTab({ vm, tab, proxy, password, hasCLI }: Props & { vm: VM; password?: string; hasCLI?: boolean }) {
   if (tab === 'screen') return <Screen vm={vm} password={password} />
   if (tab === 'serial') return <Serial vm={vm} />
   return (
-    <WithAgent vm={vm}>{tab === 'metrics' ? <Metrics vm={vm} /> : <GuestTab id={vm.id} tab={tab} proxy={proxy} />}</WithAgent>
+    <WithAgent vm={vm} hasCLI={hasCLI}>
+      {tab === 'metrics' ? <Metrics vm={vm} /> : <GuestTab id={vm.id} tab={tab} proxy={proxy} />}
+    </WithAgent>
   )
 }

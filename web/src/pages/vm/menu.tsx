@@ -29,6 +29,8 @@ function exportDisk(vm: VM) {
   toast({ text: t.vms.exporting, state: 'succeeded' })
 }
 
+const saveScreenshot = (vm: VM) => saveURL(apiUrl(`/v1/vms/${vm.id}/screenshot`, { project: vm.project }), `${vm.name}.png`)
+
 export function Actions({ vm }: { vm: VM }) {
   const navigate = useNavigate()
   const can = usePermissions()
@@ -59,6 +61,7 @@ export function Actions({ vm }: { vm: VM }) {
         <Menu.Dropdown mah="80dvh" style={{ overflowY: 'auto' }}>
           {item(t.vms.restart, () => power(vm, 'restart'), running)}
           {item(t.vms.pause, () => power(vm, 'pause'), running)}
+          {item(t.vms.screenshot, () => saveScreenshot(vm), running || vm.state === 'paused')}
           {item(t.vms.reset, () => cutPower(vm, 'reset'), running)}
           {item(t.vms.forceStop, () => cutPower(vm, 'stop'), !off)}
           <Menu.Divider />

@@ -76,6 +76,8 @@ export function Summary({ vm }: { vm: VM }) {
         <div className="form">
           <Command text={shell`cloister vm ssh ${vm.name}`} />
           <Command text={shell`cloister vm console ${vm.name}`} />
+          <Command text={shell`cloister vm vnc ${vm.name}`} />
+          <Command text={shell`cloister vm connect ${vm.name} 22`} />
         </div>
       </Panel>
     </div>

@@ -89,6 +89,7 @@ export const vms = {
   bootingHint: 'This tab opens when the guest is ready. The Console tab shows the progress.',
   noAgent: 'This VM has no guest agent',
   noAgentHint: 'Use the Console tab. Images with cloud-init start the agent automatically.',
+  startAgent: 'In other Linux images, start it after each boot:',
   metricsHint: 'Measured in the guest since you opened this tab.',
   noEvents: 'No recent events',
   id: 'ID',
@@ -126,6 +127,7 @@ export const vms = {
   saveImage: 'Save as image',
   saveImageText:
     'The image has every file on the disk, including SSH keys and shell history. With cloud-init, each new VM gets its own password, host keys and machine ID.',
+  screenshot: 'Save screenshot',
   export: 'Export disk',
   exporting: 'Preparing the disk. The download starts when it is ready.',
   resetPassword: 'Reset password',
