@@ -55,7 +55,7 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 	for _, s := range r.selected {
 		tests := slices.DeleteFunc(slices.Clone(r.tests), func(t testFunc) bool { return !s.runs(r.all, t) })
 		if s.batch {
-			jobs = append(jobs, batchJobs(s, tests, r.name != "full")...)
+			jobs = append(jobs, batchJobs(s, tests, r.namedElsewhere(s), r.name != "full")...)
 			continue
 		}
 		slices.SortStableFunc(tests, func(a, b testFunc) int { return s.priority(b) - s.priority(a) })
@@ -73,13 +73,23 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 	return jobs, nil
 }
 
+// namedElsewhere returns the tests that a suite compiles but leaves to other suites.
+func (r *run) namedElsewhere(s suite) (names []string) {
+	for _, t := range r.tests {
+		if s.compiles(t) && !s.runs(r.all, t) {
+			names = append(names, t.name)
+		}
+	}
+	return names
+}
+
 // batchJobs returns the `go test` commands of a batch suite: one for the packages that always run, and one for those whose
 // results may come from Go's test cache. `make lint` runs vet.
-func batchJobs(s suite, tests []testFunc, useCache bool) []job {
+func batchJobs(s suite, tests []testFunc, skip []string, useCache bool) []job {
 	var jobs []job
 	for _, cached := range []bool{false, true} {
 		j := job{suite: s, tests: slices.DeleteFunc(slices.Clone(tests), func(t testFunc) bool { return cached != (useCache && !t.usesHost) })}
-		args := []string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String()}
+		args := []string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String(), "-skip=^(" + strings.Join(skip, "|") + ")$"}
 		if !cached {
 			args = append(args, "-count=1")
 		}

@@ -37,7 +37,8 @@ func TestRunReportsEveryFailure(t *testing.T) {
 import "testing"
 func TestFails(t *testing.T) { t.Error("wrong answer") }
 func TestSkips(t *testing.T) { t.Run("inner", func(t *testing.T) { t.Skip() }) }
-func TestPasses(t *testing.T) {}`,
+func TestPasses(t *testing.T) {}
+func TestSlow(t *testing.T) { t.Error("ran") }`,
 		"unit/broken/b_test.go":  "package broken\nimport \"testing\"\nfunc TestBroken(t *testing.T) { missingInUnit() }",
 		"hosts/broken/b_test.go": "package broken\nimport \"testing\"\nfunc TestBroken(t *testing.T) { missingInHosts() }",
 		"hosts/h_test.go": `package h
@@ -54,7 +55,7 @@ func TestSlow(t *testing.T) { t.Error("ran") }`,
 	all := []suite{
 		{name: "unit", packages: []string{"unit/..."}, batch: true, timeout: time.Minute},
 		{name: "hosts", packages: []string{"hosts/..."}, timeout: 3 * time.Second},
-		{name: "heavy", tier: tierFull, packages: []string{"hosts"}, tests: []string{"TestSlow"}},
+		{name: "heavy", tier: tierFull, packages: []string{"hosts", "unit/a"}, tests: []string{"TestSlow"}},
 	}
 	t.Setenv("TEST_SEED", "")
 	if err := os.Unsetenv("TEST_SEED"); err != nil {

@@ -199,10 +199,7 @@ func fullSuites() []suite {
 func limitSuites() []suite {
 	return []suite{
 		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: 2 * emulationWeight, timeout: 60 * time.Minute},
-		{
-			name: "hoarding", tier: tierFull, packages: []string{"internal/engine/gvisor"}, timeout: 15 * time.Minute,
-			tests: []string{"TestHoardingSparesTheGuest", "TestHoardingOfSmallObjects", "TestHoardingByExemptProcess", "TestHoardingOfSharedMemory"},
-		},
+		{name: "hoarding", tier: tierFull, packages: []string{"internal/engine/gvisor"}, tests: []string{"TestHoardingOfSmallObjects"}, timeout: 15 * time.Minute},
 		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},
 	}
 }
