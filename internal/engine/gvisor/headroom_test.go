@@ -62,6 +62,10 @@ func newManyFilesGuest(t *testing.T) manyFilesGuest {
 // wantIntact checks that a guest has its files, can start a process, has lost none, and gets its limit back.
 func (c manyFilesGuest) wantIntact(t *testing.T, e *Engine, id types.SandboxID, w wire) {
 	t.Helper()
+	// The guest is stopped until an abandoned save ends. In an emulated VM, that can take longer than the timeout of a request.
+	for end := time.Now().Add(3 * time.Minute); e.cgroups.LimitLifted(id) && time.Now().Before(end); {
+		<-time.After(10 * time.Millisecond)
+	}
 	if got := w.ask(t, "spawn"); got != "<nil>" {
 		t.Errorf("start a process: %s", got)
 	}
