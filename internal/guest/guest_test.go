@@ -37,6 +37,10 @@ func TestMain(m *testing.M) {
 		runAsInit(os.Args[2])
 		return
 	}
+	if len(os.Args) > 2 && os.Args[1] == asSignalTarget {
+		runAsSignalTarget(os.Args[2])
+		return
+	}
 	goleak.VerifyTestMain(m)
 }
 

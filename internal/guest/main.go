@@ -80,10 +80,3 @@ func findTool(args []string) func(context.Context) error {
 	}
 	return nil
 }
-
-// discardFatalSignals stops other processes from killing the agent, and with it the sandbox. It does not use signal.Ignore, because
-// commands would inherit that. A fault in the agent itself still crashes it.
-func discardFatalSignals() {
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGILL, syscall.SIGTRAP,
-		syscall.SIGABRT, syscall.SIGBUS, syscall.SIGFPE, syscall.SIGSEGV, syscall.SIGTERM, syscall.SIGSTKFLT, syscall.SIGSYS)
-}
