@@ -81,13 +81,14 @@ type Service struct {
 // NewService returns a Service. It deletes the temporary files of an interrupted backup.
 func NewService(ctx context.Context, cfg Config) *Service {
 	s := &Service{cfg: cfg, writing: make(chan struct{}, 1)}
-	if text, err := os.ReadFile(filepath.Join(cfg.DataDir, lastFile)); err == nil {
-		_ = json.Unmarshal(text, &s.status) // only for display
-	}
+	own, _ := os.ReadFile(filepath.Join(cfg.DataDir, lastFile))
+	_ = json.Unmarshal(own, &s.status) // only for display
 	s.wroteTo.Store(cfg.To != nil && strings.HasPrefix(s.status.Location, cfg.To.Path("")))
 	if cfg.Shared != nil {
 		if text, err := cfg.Shared.Get(ctx, filepath.Base(lastFile)); err == nil {
 			_ = json.Unmarshal(text, &s.status) // likewise
+		} else if errors.Is(err, errdefs.ErrNotFound) && len(own) > 0 { // this was a single server
+			_ = cfg.Shared.Put(ctx, filepath.Base(lastFile), own) // its next term tries again
 		}
 	}
 	left, _ := os.ReadDir(filepath.Join(cfg.DataDir, serverDir))
@@ -181,6 +182,7 @@ func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, er
 		}
 		own = append(own, File{Name: name, CreatedAt: now})
 	}
+	s.noteStored(own[len(own)-1])
 	if !s.cfg.Cluster.Restoring.Load() { // the administrator may still prefer another backup
 		for _, old := range own[:max(0, len(own)-s.cfg.Keep)] {
 			if removeErr := s.cfg.To.remove(ctx, old.Name); removeErr != nil {
@@ -189,6 +191,15 @@ func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, er
 		}
 	}
 	return time.Until(own[len(own)-1].CreatedAt.Add(s.cfg.Interval)), err
+}
+
+// noteStored updates the status if a backup in the location is newer, as after a restore.
+func (s *Service) noteStored(f File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.CreatedAt.After(s.status.At) {
+		s.status.At, s.status.Location = f.CreatedAt.UTC(), s.cfg.To.Path(f.Name)
+	}
 }
 
 func (s *Service) create(ctx context.Context, name string) error {

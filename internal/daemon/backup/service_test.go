@@ -104,6 +104,42 @@ func TestScheduleDeletesOnlyItsOldBackups(t *testing.T) {
 	})
 }
 
+// TestStatusHasAnotherServersBackup covers a new leader, and a restored server.
+func TestStatusHasAnotherServersBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScheduled(t)
+		writeFile(t, filepath.Join(s.dir, auto("01")), "content")
+		s.after(t, time.Hour)
+		s.restart(t)
+		if st := s.Status(); time.Since(st.At) != time.Hour || !strings.HasSuffix(st.Location, auto("01")) {
+			t.Errorf("status: %+v", st)
+		}
+	})
+}
+
+type sharedDocuments map[string][]byte
+
+func (d sharedDocuments) Get(_ context.Context, name string) ([]byte, error) {
+	if d[name] == nil {
+		return nil, errdefs.ErrNotFound
+	}
+	return d[name], nil
+}
+
+func (d sharedDocuments) Put(_ context.Context, name string, content []byte) error {
+	d[name] = content
+	return nil
+}
+
+func TestLastBackupOfASingleServerIsShared(t *testing.T) {
+	first, shared := newScheduled(t), sharedDocuments{}
+	backup.NewService(t.Context(), backup.Config{DataDir: first.dataDir, Cluster: first.cluster.Cluster}).Record(t.Context(), "a file")
+	backup.NewService(t.Context(), backup.Config{DataDir: first.dataDir, Shared: shared})
+	if st := backup.NewService(t.Context(), backup.Config{DataDir: t.TempDir(), Shared: shared}).Status(); st.Location != "a file" {
+		t.Errorf("status on the next leader: %+v", st)
+	}
+}
+
 func TestScheduleReportsAndRetriesFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScheduled(t)
