@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -55,8 +56,13 @@ func serveIfAuthorized(w http.ResponseWriter, r *http.Request, leader, page http
 
 // rootHandler returns the API of the Unix socket. Without a quorum, it lists the servers from this replica, and serves this host's node alone.
 func (g *groupRole) rootHandler() http.Handler {
-	next := g.orStandalone(g.elector.Handler(true), func(n *standalone.Node) http.HandlerFunc { return asAdmin(n).ServeHTTP })
+	leader := g.elector.Handler(true)
+	next := g.orStandalone(leader, func(n *standalone.Node) http.HandlerFunc { return asAdmin(n).ServeHTTP })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/servers/") { // the node's API would claim that this host is no server
+			leader.ServeHTTP(w, r)
+			return
+		}
 		if r.Method != http.MethodGet || r.URL.Path != "/v1/servers" || !g.staysLeaderless(r.Context()) {
 			next.ServeHTTP(w, r)
 			return

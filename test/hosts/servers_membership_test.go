@@ -44,8 +44,12 @@ func TestLostQuorum(t *testing.T) {
 	})
 	awaitWork(t, survivor, box.ID)
 	local := localSandbox(t, survivor)
+	out, code := try(t, survivor, "server", "rm", lost[0].Name)
+	if code == 0 || !strings.Contains(out, "no leader") {
+		t.Errorf("server rm without a quorum: exit code %d, %s", code, out)
+	}
 	survivor.Signal(syscall.SIGTERM)
-	out, code := try(t, survivor, "server", "recover")
+	out, code = try(t, survivor, "server", "recover")
 	hasAll(t, out, code, 0, "this server is now the only one", lost[0].Name, lost[1].Name)
 	survivor.Again()
 	c.Server = survivor
@@ -109,7 +113,7 @@ func TestServersJoinAndLeave(t *testing.T) {
 		m.Start(append([]string{"run"}, c.Flags()...)...)
 	}
 	out, code := joinServer(t, founder, joiners[0], tokens[0])
-	hasAll(t, out, code, 0, "already server")
+	hasAll(t, out, code, 0, "already server", "run `cloister down` and join again")
 
 	token := c.Token("server").Text
 	out, code = joinServer(t, joiners[1], node, token)

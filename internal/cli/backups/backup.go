@@ -85,7 +85,7 @@ func (bc commands) create(ctx context.Context, t *target, images bool) (created,
 	defer api.Close()
 	content, err := api.OpenBackup(ctx, client.OpenBackupRequest{Passphrase: passphrase, Images: images})
 	if client.IsNotFound(err) {
-		err = &command.StateError{Err: errors.New("the running server is older than 0.3: stop it, and archive admin.key, server and tls in its data directory with tar")}
+		err = &command.StateError{Err: errors.New("the running server is older than 0.3: stop it, and archive admin.key, server and, if it exists, tls in its data directory with tar")}
 	}
 	if err != nil {
 		return created{}, err

@@ -138,7 +138,11 @@ func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *
 			if !m.Again {
 				what = "joined again as"
 			}
-			command.Row(w, fmt.Sprintf("%s %s %s (%s) of cluster %s, and running; its server is %s", what, m.Role, m.ID, m.Name, command.ShortID(m.ClusterID), m.Servers[0]))
+			next := "its server is " + m.Servers[0]
+			if m.Role == "server" { // the cluster was not asked
+				next = "if `cloister server ls` on " + m.Servers[0] + " does not list it, run `cloister down` and join again"
+			}
+			command.Row(w, fmt.Sprintf("%s %s %s (%s) of cluster %s, and running; %s", what, m.Role, m.ID, m.Name, command.ShortID(m.ClusterID), next))
 		})
 	case noStart:
 		s.start.Background = true // the service starts it with these settings

@@ -66,6 +66,9 @@ func checkRemoval(all []Status, gone *Status) error {
 func successor(all []Status, idOrName string) (Status, error) {
 	if idOrName != "" {
 		s, err := find(all, idOrName)
+		if err == nil && s.Role == RoleLeader {
+			err = errdefs.Conflictf("server %s is already the leader", s.Name)
+		}
 		if err == nil && (s.Role != RoleStandby || s.State != StateReady) {
 			err = errdefs.Conflictf("server %s is a %s and is %s: only a ready standby can become the leader", s.Name, s.Role, s.State)
 		}
