@@ -29,7 +29,8 @@ func conflicts(v *inventory.Inventory, facts map[string]*Facts, server string) m
 		switch {
 		case s == nil:
 		case m.Server && m.Name != server && diverged(s, f):
-			out[server] = fmt.Sprintf("%s and %s have separate copies of a cluster's data: run `cloister reset --force` on the servers whose data you do not need", server, m.Name)
+			out[server] = fmt.Sprintf("%s and %s have separate copies of a cluster's data: start the current servers, and stop the outdated ones with "+
+				"`cloister down`; an outdated single server needs `cloister reset --force`, which also deletes its node's data", server, m.Name)
 		case f.ClusterID == "":
 		case slices.ContainsFunc(s.Findings, func(f preflight.Finding) bool { return f.Check == "data directory" }): // the real cause
 		case !s.hasStore():

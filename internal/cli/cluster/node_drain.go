@@ -90,7 +90,10 @@ func (nc nodeCommands) drainNode(ctx context.Context, node string, d client.Drai
 	if err := nc.Print(n, func(w io.Writer) { printDrainResult(w, n) }); err != nil {
 		return err
 	}
-	machines, _ := cn.API.ListVMs(ctx) // only the VMs that the caller may see
+	machines, err := cn.API.WithProject(command.AllProjects).ListVMs(ctx)
+	if err != nil {
+		machines, _ = cn.API.ListVMs(ctx) // an operator sees only one project
+	}
 	for _, v := range machines {
 		if v.NodeID == n.ID {
 			_, _ = fmt.Fprintf(nc.Err, "warning: VM %s (%s) stays on node %s: move it with `cloister vm move %s NODE`\n", v.Name, v.State, n.Name, v.ID)

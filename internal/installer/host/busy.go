@@ -9,6 +9,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
+	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/installer"
 )
 
@@ -45,7 +46,7 @@ func (w *worker) checkIdle(ctx context.Context) error {
 	if standing.Role == types.RoleServer {
 		states = append(states, "paused")
 	}
-	own := w.client()
+	own := w.client().WithProject(types.AllProjects)
 	defer own.Close()
 	sandboxes, _, err := own.ListSandboxes(ctx, client.ListSandboxesOptions{States: states, Limit: 1000})
 	if err != nil {
@@ -62,4 +63,43 @@ func (w *worker) checkIdle(ctx context.Context) error {
 		return errdefs.Conflictf("there are %d sandboxes and %d VMs: delete them, move them with `cloister node drain`, or use --force to delete them all", len(sandboxes), len(machines))
 	}
 	return nil
+}
+
+// checkNodeRemoval rejects turning off a server's node while it has data, which would become unreachable.
+func (w *worker) checkNodeRemoval(ctx context.Context, f *installer.Facts, is *join.State) []preflight.Finding {
+	if is.Role != types.RoleServer || !w.cfg.ServerOnly || !slices.Contains(f.Changes, "server-only") || is.Running && is.Holder.Node == "" {
+		return nil
+	}
+	detail, remedy := "its daemon is stopped, so its node cannot be checked", "start it with `cloister resume`"
+	if is.Running {
+		has, err := w.nodeContents(ctx, string(is.Holder.Node))
+		if has == "" && err == nil {
+			return nil
+		}
+		if detail, remedy = "its node has "+has, "move or delete them"; err != nil {
+			detail, remedy = "its node cannot be checked: "+err.Error(), "try again"
+		}
+	}
+	return []preflight.Finding{{
+		Check: "node data", Level: preflight.LevelFail, Detail: "the host is not listed as a node, but " + detail, Remedy: "list it in [node], or " + remedy,
+	}}
+}
+
+// nodeContents names the first kind of data that a node has, or returns "".
+func (w *worker) nodeContents(ctx context.Context, id string) (string, error) {
+	own := w.client().WithProject(types.AllProjects)
+	defer own.Close()
+	sandboxes, _, err := own.ListSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}, Node: id, Limit: 1})
+	if err != nil || len(sandboxes) > 0 {
+		return "sandboxes", err
+	}
+	vms, err := own.ListVMs(ctx)
+	if err != nil || slices.ContainsFunc(vms, func(vm client.VM) bool { return vm.NodeID == id }) {
+		return "VMs", err
+	}
+	volumes, err := own.ListVolumes(ctx)
+	if err != nil || slices.ContainsFunc(volumes, func(v client.Volume) bool { return v.NodeID == id }) {
+		return "volumes", err
+	}
+	return "", nil
 }

@@ -66,7 +66,7 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 	if !f.Installed && !w.request.Colocated {
 		f.Findings = append(f.Findings, checkBinary(installer.BinaryPath)...)
 	}
-	f.Findings = slices.Concat(w.checkHostSettings(), w.checkRangeChange(ctx, f, &standing), f.Findings, w.checkStorage(f))
+	f.Findings = slices.Concat(w.checkHostSettings(), w.checkRangeChange(ctx, f, &standing), w.checkNodeRemoval(ctx, f, &standing), f.Findings, w.checkStorage(f))
 	return f, ctx.Err()
 }
 

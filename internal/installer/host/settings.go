@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
@@ -116,7 +117,7 @@ func (w *worker) checkRangeChange(ctx context.Context, f *installer.Facts, is *j
 			Check: "running VMs", Level: preflight.LevelFail, Detail: "network-range cannot change while VMs run on this host", Remedy: "stop or move them",
 		}}
 	}
-	own := w.client()
+	own := w.client().WithProject(types.AllProjects)
 	defer own.Close()
 	running, _, _ := own.ListSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running"}, Node: string(is.Holder.Node), Limit: 1}) // the daemon checks too
 	if len(running) == 0 {

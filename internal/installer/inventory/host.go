@@ -210,6 +210,7 @@ func (d *draft) resolveHosts(others map[string]Position) []Host {
 		}
 		switch tree.assign(&m, groups); {
 		case m.Server || m.Node || m.Proxy:
+			d.warnMissedRoles(&m, groups)
 			out = append(out, m)
 		case bastion == &m:
 			d.unassigned = append(d.unassigned, name)

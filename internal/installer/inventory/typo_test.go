@@ -11,6 +11,8 @@ import (
 func TestTypoSuggestions(t *testing.T) {
 	for file, want := range map[string]string{
 		"[server]\na\n[nodes]\nb":                                                           "b is in no role group ([server], [node], [proxy]): it is left unchanged; [nodes] (line 3): did you mean [node]?",
+		"[server]\na\n[nodes]\na":                                                           "the group [nodes] assigns no role to a: did you mean [node]?",
+		"[server]\na\n[node]\na\n[nodes]\na":                                                "",
 		"[server]\na\n[wrokers]\nb":                                                         "did you mean [workers]?",
 		"[server]\na\n[proxies]\nb":                                                         "did you mean [proxy]?",
 		"gamma ansible_host=192.0.2.3\n[server]\na\n[node]\ngama":                           "h.ini:5:1: gama has no address or other variables: did you mean gamma?",

@@ -85,8 +85,8 @@ func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, ser
 		found[i] = preflight.Finding{Check: "node " + n.Name, Level: preflight.LevelWarn, Remedy: "cloister node rm --force " + n.ID}
 		switch {
 		case unknown == nil && !joined && (n.State == "down" || n.State == "suspect"):
-			found[i].Detail = "this is the server's node from before a restore"
-			found[i].Remedy = "join its host again or, if its data is lost, run `" + found[i].Remedy + "`"
+			found[i].Detail = "this is a server's node from before a restore, or before the server became server-only"
+			found[i].Remedy = "run a node on its host again or, to abandon its data, run `" + found[i].Remedy + "`"
 		case stale[n.ID]:
 			found[i].Detail, found[i].Remedy = NotReconnected, "start it or, if it is lost, run `"+found[i].Remedy+"`"
 		default:
@@ -94,6 +94,9 @@ func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, ser
 		}
 	}
 	trying.Wait()
+	if !slices.ContainsFunc(found, func(f preflight.Finding) bool { return f.Level != preflight.LevelWarn }) {
+		return slices.Concat(found, []preflight.Finding{failed("nodes", "no node is connected, so no sandbox can run", "see `cloister node ls`")})
+	}
 	return found
 }
 

@@ -53,6 +53,14 @@ func TestWithoutSandboxes(t *testing.T) {
 	}
 }
 
+func TestFailsIfNoNodeIsLeft(t *testing.T) {
+	cn := answer(t, map[string]any{"/v1/members": []client.ClusterMember{}})
+	found := tryNodes(t.Context(), cn, []client.Node{{ID: "aaaaaa", Name: "a", State: "down"}}, nil, nil)
+	if preflight.Worst(found) != preflight.LevelFail {
+		t.Errorf("findings %+v, want a failure", found)
+	}
+}
+
 // lateNodes is a node list that is empty on the first request.
 type lateNodes struct{ asked int }
 

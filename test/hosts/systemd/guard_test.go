@@ -6,7 +6,7 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestOperatorErrorsLoseNoData changes the range under a running sandbox, loses the data directory's disk, and restores a backup with volumes.
+// TestOperatorErrorsLoseNoData changes the range and the role under a sandbox, loses the data directory's disk, and restores a backup with volumes.
 func TestOperatorErrorsLoseNoData(t *testing.T) {
 	lab := harness.NewLab(t)
 	h := newHost(t, lab, "srv")
@@ -16,12 +16,19 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.Write("/root/moved.yaml", light(lab, asYAML)+"data-dir: /srv/data\n")
 	h.ok("ip route del default; "+install+" --config all.yaml; cloister token create", "join "+h.Addr.String()+":3003")
 	h.ok("cloister volume create notes; echo kept > file; cloister volume cp file notes:/file; systemctl daemon-reload")
+	h.ok("cloister project create other")
+	other := h.ok("cloister sandbox create --project other --timeout 1h")
+	h.Write("/root/hosts.ini", "srv ansible_connection=local\n[server]\nsrv\n[nodes]\nsrv\n")
+	h.fails("cloister install -i hosts.ini --yes", "did you mean [node]?", "its node has sandboxes")
+	h.fails("cloister reset -i hosts.ini --yes", "there are 1 sandboxes")
+	h.fails(install+" --config range.yaml", "network-range cannot change while sandboxes run")
+	h.ok("cloister sandbox kill --project other " + other)
 	id := h.ok("cloister sandbox create --timeout 1h")
 
-	h.fails(install+" --config range.yaml", "network-range cannot change while sandboxes run")
 	h.fails(install+" --config moved.yaml", "this host's data is in /var/lib/cloister")
 	h.fails("cloister up --detach --replace --network-range 10.77.0.0/16", "excludes the running sandbox "+id)
 	h.ok("cloister resume; cloister sandbox exec "+id+" -- uname; cloister sandbox pause "+id, "Linux")
+	h.fails("cloister install -i hosts.ini --yes", "its node has sandboxes")
 	h.ok(install+" --config range.yaml; cloister sandbox resume "+id+"; cloister sandbox exec "+id+" -- uname", "Linux")
 
 	h.Write("/etc/default/cloister", "export CLOISTER_POOL_MIN=1\nCLOISTER_POOL_MAXX=2\n")
@@ -34,5 +41,5 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.ok("cloister volume cp notes:/file -", "kept")
 
 	h.ok("cloister down --purge --force; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar admin.key server")
-	h.ok(install, "the server's node from before a restore", "The cluster is ready")
+	h.ok(install, "a server's node from before a restore", "The cluster is ready")
 }
