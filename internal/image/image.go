@@ -7,6 +7,8 @@
 // Template builds add layers. A Recorder turns each step's changes into a layer, Compose applies layers to an image, and the step cache
 // maps steps to their layers. Prune deletes unreferenced data.
 //
+// An Import receives an image from another store. With the image's Index, it takes the chunks that a related local image has from there.
+//
 // The package knows nothing about sandboxes or engines and does not choose a template's image. A Store is safe for concurrent use, and
 // identical requests share one build. The caller must ensure that only one Store uses a directory. Store.mu guards the imports in progress
 // and is not held during I/O. Store.layerMu guards the layer directory. The two locks are never held together.
@@ -113,6 +115,8 @@ type Image struct {
 	// Base and Layers, lowest first, are the inputs of a composed image. Both are empty for an image built from a source.
 	Base   string   `json:"base,omitempty"`
 	Layers []string `json:"layers,omitempty"`
+	// Root is the image at the bottom of a chain of composed images. It is empty if that is Base, and in records from before 0.3.
+	Root string `json:"root,omitempty"`
 	// Fetched means that the image was imported from another store. Its Layers exist here only if they were also built here.
 	Fetched bool `json:"fetched,omitempty"`
 }

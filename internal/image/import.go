@@ -2,12 +2,9 @@ package image
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"log/slog"
 	"os"
@@ -26,9 +23,8 @@ const (
 	partialAge = time.Hour
 	// spareBytes is the disk space that an import must leave free.
 	spareBytes = 64 << 20
-	// copyBytes is the size of the copy buffer. flushBytes is the number of bytes after which writeback is started.
-	copyBytes  = 1 << 20
-	flushBytes = 8 << 20
+	// copyBytes is the size of the copy buffer.
+	copyBytes = 1 << 20
 	// MaxRecord is the size limit of an image's record, in bytes.
 	MaxRecord = maxRecord
 )
@@ -73,9 +69,10 @@ type Import struct {
 	store  *Store
 	digest string
 	dir    string
-	file   *os.File
-	sum    hash.Hash
-	have   int64
+	out    *imageWriter
+	// seed is the related image that Reuse has chosen, and reused are its ranges in the order of the imported image.
+	seed   *os.File
+	reused []reusedRange
 	done   bool
 }
 
@@ -105,45 +102,48 @@ func (im *Import) open(ctx context.Context) error {
 	if err := os.MkdirAll(im.dir, 0o700); err != nil {
 		return err
 	}
-	var err error
-	im.file, err = os.OpenFile(filepath.Join(im.dir, rootfsFile), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(im.dir, rootfsFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	im.sum = sha256.New()
-	im.have, err = io.Copy(im.sum, &cancelReader{ctx: ctx, r: im.file})
+	im.out = newImageWriter(f)
+	im.out.at, err = io.Copy(im.out.sum, &cancelReader{ctx: ctx, r: f})
 	return err
 }
 
 // Have returns the number of bytes received so far.
-func (im *Import) Have() int64 { return im.have }
+func (im *Import) Have() int64 { return im.out.at }
 
-// Receive reads the rest of the image, up to the size in record, and returns the number of bytes read. Errors: ErrUnavailable if the stream
-// is interrupted or the disk is full.
+// Receive reads the rest of the image, up to the size in record, and returns the number of bytes read. After Reuse, r has only the ranges
+// that Reuse returned. Errors: ErrUnavailable if the stream is interrupted or the disk is full.
 func (im *Import) Receive(ctx context.Context, record *Image, r io.Reader) (moved int64, err error) {
+	defer im.DropSeed()
 	if err := im.checkRecord(record); err != nil {
 		return 0, err
 	}
 	buf := make([]byte, copyBytes)
-	for flushed := im.have; im.have < record.Bytes; {
-		if ctx.Err() != nil {
-			return moved, fmt.Errorf("fetch image %s: %w", im.digest, context.Cause(ctx))
+	for reused := im.reused; im.out.at < record.Bytes && err == nil; {
+		end := record.Bytes
+		if len(reused) > 0 {
+			end = reused[0].at
 		}
-		n, err := io.ReadFull(r, buf[:min(copyBytes, record.Bytes-im.have)])
-		_, _ = im.sum.Write(buf[:n]) // never fails
-		if _, werr := im.file.WriteAt(buf[:n], im.have); werr != nil {
-			return moved, fmt.Errorf("fetch image %s: %w", im.digest, unavailableIfFull(werr))
+		switch {
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case im.out.at == end:
+			err = im.out.Clone(ctx, im.seed, reused[0].Off, reused[0].Bytes)
+			reused = reused[1:]
+		default:
+			n, rerr := io.ReadFull(r, buf[:min(copyBytes, end-im.out.at)])
+			moved += int64(n)
+			if _, err = im.out.Write(buf[:n]); err == nil && rerr != nil {
+				err = fmt.Errorf("%w: the stream was interrupted: %w", errdefs.ErrUnavailable, rerr)
+			}
 		}
-		im.have += int64(n)
-		moved += int64(n)
-		if err != nil {
-			return moved, fmt.Errorf("fetch image %s: %w: the stream was interrupted: %w", im.digest, errdefs.ErrUnavailable, err)
-		}
-		if im.have-flushed >= flushBytes {
-			// This is only an optimization: it shortens the final sync.
-			_ = unix.SyncFileRange(int(im.file.Fd()), flushed, im.have-flushed, unix.SYNC_FILE_RANGE_WRITE)
-			flushed = im.have
-		}
+	}
+	// The data may end in a hole, and the next import resumes at the file's size.
+	if err = errors.Join(err, im.out.file.Truncate(im.out.at)); err != nil {
+		return moved, fmt.Errorf("fetch image %s: %w", im.digest, unavailableIfFull(err))
 	}
 	return moved, nil
 }
@@ -153,24 +153,24 @@ func (im *Import) checkRecord(record *Image) error {
 	if record.Digest != im.digest {
 		return errdefs.Invalidf("requested image %s but received %s", im.digest, record.Digest)
 	}
-	if had := im.have; had > record.Bytes {
-		im.have = 0
-		im.sum.Reset()
-		if err := im.file.Truncate(0); err != nil {
+	if had := im.out.at; had > record.Bytes {
+		im.out = newImageWriter(im.out.file)
+		if err := im.out.file.Truncate(0); err != nil {
 			return fmt.Errorf("fetch image %s: %w", im.digest, err)
 		}
 		return errdefs.Conflictf("image %s has %d bytes, but its partial download had %d and was discarded", im.digest, record.Bytes, had)
 	}
+	need := record.Bytes - im.out.at - im.sharedBytes()
 	if grow := im.store.cfg.GrowDisk; grow != nil {
-		grow(im.dir, record.Bytes-im.have+spareBytes)
+		grow(im.dir, need+spareBytes)
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(im.dir, &st); err != nil {
 		return fmt.Errorf("fetch image %s: %w", im.digest, err)
 	}
-	if free := int64(st.Bavail) * st.Bsize; free < record.Bytes-im.have+spareBytes { //nolint:gosec // far below 2^63
+	if free := int64(st.Bavail) * st.Bsize; free < need+spareBytes { //nolint:gosec // far below 2^63
 		return fmt.Errorf("%w: the disk has %d MiB left: image %s needs %d MiB, and %d MiB must stay free: %w", errdefs.ErrUnavailable,
-			free>>20, im.digest, (record.Bytes-im.have)>>20, spareBytes>>20, unix.ENOSPC)
+			free>>20, im.digest, need>>20, spareBytes>>20, unix.ENOSPC)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (im *Import) Commit(record *Image) (Image, error) {
 }
 
 func (im *Import) commit(record *Image) (Image, error) {
-	if got := "sha256:" + hex.EncodeToString(im.sum.Sum(nil)); got != im.digest {
+	if got := im.out.digest(); got != im.digest {
 		return Image{}, errdefs.Conflictf("the received data has digest %s", got)
 	}
 	to, err := im.store.dirOf(im.digest)
@@ -205,7 +205,7 @@ func (im *Import) commit(record *Image) (Image, error) {
 	if len(raw) >= maxRecord {
 		return Image{}, errdefs.Invalidf("its record has %d bytes: less than %d are allowed", len(raw), maxRecord)
 	}
-	if err := errors.Join(im.file.Sync(), im.file.Chmod(0o444)); err != nil {
+	if err := errors.Join(im.out.flush(), im.out.file.Chmod(0o444)); err != nil {
 		return Image{}, err
 	}
 	if err := durable.Write(filepath.Join(im.dir, recordFile), append(raw, '\n'), 0o600); err != nil {
@@ -226,8 +226,9 @@ func (im *Import) Close() {
 		return
 	}
 	im.done = true
-	if im.file != nil {
-		_ = im.file.Close() // the next import hashes the data again
+	im.DropSeed()
+	if im.out != nil {
+		_ = im.out.file.Close() // the next import hashes the data again
 	}
 	im.store.mu.Lock()
 	defer im.store.mu.Unlock()

@@ -75,14 +75,9 @@ func checkTemplatePrefetch(t *testing.T, c *harness.Cluster) {
 		t.Errorf("sandbox created on the new node at %s, template fetches: %q; want one earlier fetch", began, lines)
 	}
 
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte("FROM base\nRUN echo built > /tmp/built\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	before := fetchedBy(append(c.Nodes, joiner)...)
-	if out, code := c.Server.CLI(t.Context(), "template", "build", dir, "--name", "app", "--from-template", "base"); code != 0 {
-		t.Fatalf("build: exit code %d, %s", code, out)
-	}
+	before, whole := fetchedBy(append(c.Nodes, joiner)...), fetchedBytes(t, joiner)
+	movedBefore := fetchedBytes(t, append(c.Nodes, joiner)...)
+	buildOnBase(t, c, "app")
 	for _, step := range []struct {
 		policy string
 		copies int
@@ -95,6 +90,36 @@ func checkTemplatePrefetch(t *testing.T, c *harness.Cluster) {
 			t.Errorf("placement %s: %d copies were made; want %d", step.policy, got, step.copies)
 		}
 	}
+	if moved := fetchedBytes(t, append(c.Nodes, joiner)...) - movedBefore; moved > whole/10 {
+		t.Errorf("two copies of a template that adds one file took %d bytes; its base has %d", moved, whole)
+	}
+}
+
+// buildOnBase builds a template that adds the file /built, which contains the template's name, to base.
+func buildOnBase(t *testing.T, c *harness.Cluster, name string) {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte("FROM base\nUSER root\nRUN echo "+name+" > /built\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, code := c.Server.CLI(t.Context(), "template", "build", dir, "--name", name, "--from-template", "base"); code != 0 {
+		t.Fatalf("build: exit code %d, %s", code, out)
+	}
+}
+
+// fetchedBytes sums the bytes that the hosts downloaded for images.
+func fetchedBytes(t *testing.T, machines ...*harness.Machine) (sum int64) {
+	t.Helper()
+	for _, m := range machines {
+		for _, line := range m.LogLines(`"msg":"image fetched"`, 100) {
+			var fetched struct{ Bytes int64 }
+			if err := json.Unmarshal([]byte(line), &fetched); err != nil {
+				t.Fatal(err)
+			}
+			sum += fetched.Bytes
+		}
+	}
+	return sum
 }
 
 // createWith creates a sandbox with an idempotency key.

@@ -58,10 +58,23 @@ func TestClusterUpgradeHostByHost(t *testing.T) {
 		}
 		if m == two {
 			createWithRules(t, c, "")
+			exchangeTemplates(t, c, one, two)
+			exchangeTemplates(t, c, two, one)
 		}
 	}
 	readsLogs(t, c, proxy, two)
 	createInCourse(t, c, "")
+}
+
+// exchangeTemplates builds a template on one of two nodes, and waits until the other has fetched it.
+func exchangeTemplates(t *testing.T, c *harness.Cluster, from, to *harness.Machine) {
+	t.Helper()
+	name, before := "from-"+from.Name, fetchedBy(to)
+	mustRun(t, c.Server, "node", "cordon", to.Name)
+	buildOnBase(t, c, name)
+	uncordon(t, c, to)
+	mustRun(t, c.Server, "template", "placement", name, "all")
+	c.Wait(to.Name+" to fetch "+name, func(context.Context) bool { return fetchedBy(to) > before })
 }
 
 // createInCourse creates a sandbox in the project "course" and checks that the default project does not list it. If refusal is set, the

@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +43,30 @@ type imageReader struct {
 // Read reads an image that Write produced. File contents stay in f, which must remain open and unchanged while they are needed. Errors:
 // ErrInvalid for any other file, or for an image that exceeds the limits.
 func Read(ctx context.Context, f *os.File, limits tree.Limits) (*tree.Tree, error) {
+	r, err := readImage(ctx, f, limits)
+	if err != nil {
+		return nil, err
+	}
+	return r.tree, nil
+}
+
+// FileOffsets returns the sorted offsets at which the contents of an image's regular files start. It fails as Read does.
+func FileOffsets(ctx context.Context, f *os.File, limits tree.Limits) ([]int64, error) {
+	r, err := readImage(ctx, f, limits)
+	if err != nil {
+		return nil, err
+	}
+	offsets := make([]int64, 0, len(r.nodes))
+	for _, n := range r.nodes {
+		if b, ok := n.Content.(blocks); ok {
+			offsets = append(offsets, b.Off)
+		}
+	}
+	slices.Sort(offsets)
+	return offsets, nil
+}
+
+func readImage(ctx context.Context, f *os.File, limits tree.Limits) (*imageReader, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("read an image: %w", err)
@@ -64,7 +89,7 @@ func Read(ctx context.Context, f *os.File, limits tree.Limits) (*tree.Tree, erro
 	if err := r.dir(ctx, "/", n, rec); err != nil {
 		return nil, fmt.Errorf("read an image: %w", err)
 	}
-	return r.tree, nil
+	return r, nil
 }
 
 // bytes returns n bytes of metadata, valid until the next call.

@@ -27,6 +27,10 @@ func (f *fakeImages) Import(_ context.Context, digest string) (*image.Import, er
 	return nil, errdefs.Unsupportedf("image %s cannot be got", digest)
 }
 
+func (f *fakeImages) WriteIndex(_ context.Context, digest string, _ io.Writer) error {
+	return errdefs.NotFoundf("image %s has no file", digest)
+}
+
 func (f *fakeImages) SweepPartial(context.Context) error { return nil }
 
 // realImages has images with contents, and those of the fake.
@@ -41,6 +45,10 @@ func (r realImages) Open(ctx context.Context, digest string) (image.Image, *os.F
 
 func (r realImages) Import(ctx context.Context, digest string) (*image.Import, error) {
 	return r.store.Import(ctx, digest)
+}
+
+func (r realImages) WriteIndex(ctx context.Context, digest string, w io.Writer) error {
+	return r.store.WriteIndex(ctx, digest, w)
 }
 
 func (r realImages) SweepPartial(ctx context.Context) error { return r.store.SweepPartial(ctx) }
@@ -101,6 +109,8 @@ type peerNetwork struct {
 	image string
 	// spoil may wrap the dialing side of each connection.
 	spoil func(net.Conn) net.Conn
+	// wrap may wrap the handler of each connection.
+	wrap func(http.Handler) http.Handler
 }
 
 func newPeerNetwork() *peerNetwork { return &peerNetwork{nodes: map[types.NodeID]*node{}} }
@@ -126,6 +136,9 @@ func (w *peerNetwork) DialPeer(_ context.Context, id types.NodeID, _ string) (ne
 	}
 	near, far := net.Pipe()
 	srv := &http.Server{Handler: n.Artifacts()}
+	if w.wrap != nil {
+		srv.Handler = w.wrap(srv.Handler)
+	}
 	go func() { _ = srv.Serve(&oneConn{conn: far}) }() // exits with the listener
 	if w.spoil != nil {
 		near = w.spoil(near)

@@ -143,11 +143,11 @@ func TestCreateFetches(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if w.count() != 2 {
-			t.Errorf("%d connections for a checkpoint and an image", w.count())
+		if w.count() != 3 {
+			t.Errorf("%d connections for a checkpoint, an index and an image", w.count())
 		}
 		to.create(lacking)
-		if w.count() != 2 {
+		if w.count() != 3 {
 			t.Error("fetched an artifact that the node already has")
 		}
 		to.verify()

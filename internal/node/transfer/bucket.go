@@ -14,17 +14,17 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
-// In the bucket, checkpoints/ID/ has head.json, and files/NAME with the frames of each file. images/HEX/ has image.json, rootfs.erofs, and
-// an empty uses/ID for each checkpoint that needs the image. The two JSON files commit their objects, so they are written last and deleted
-// first.
+// In the bucket, checkpoints/ID/ has head.json, and files/NAME with the frames of each file. images/HEX/ has image.json, rootfs.erofs, index,
+// and an empty uses/ID for each checkpoint that needs the image. The two JSON files commit their objects, so they are written last and
+// deleted first.
 const (
 	bucketHead   = "head.json"
 	bucketRecord = "image.json"
 	bucketRootfs = "rootfs.erofs"
+	bucketIndex  = "index"
 	// smallFile is the largest file that is buffered and written in one request.
 	smallFile = 4 << 20
 )
@@ -57,25 +57,6 @@ func (b *bucketOrigin) document(ctx context.Context, of, name string, limit int)
 		return nil, errdefs.Invalidf("%s in the bucket has more than %d bytes", name, limit)
 	}
 	return raw, nil
-}
-
-func (b *bucketOrigin) openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error) {
-	raw, err := b.document(ctx, digest, bucketImage(digest, bucketRecord), image.MaxRecord)
-	if err != nil {
-		return nil, nil, err
-	}
-	im, err := image.ParseRecord(raw)
-	if err != nil {
-		return nil, nil, err
-	}
-	if from >= im.Bytes {
-		return &im, io.NopCloser(strings.NewReader("")), nil
-	}
-	body, err := b.store.Get(ctx, bucketImage(digest, bucketRootfs), from, b.keys[digest])
-	if err != nil {
-		return nil, nil, err
-	}
-	return &im, newStallReader(ctx, b, body), nil
 }
 
 func (b *bucketOrigin) openCheckpoint(ctx context.Context, id string, at checkpoint.Position) (*checkpoint.Head, io.ReadCloser, error) {
@@ -235,23 +216,6 @@ func (t *Transfers) storeShared(ctx context.Context, b *bucketOrigin, held *chec
 	return moved + n, err
 }
 
-// storeImage writes an image to the bucket, unless it exists.
-func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest string) (moved int64, err error) {
-	_, err = b.document(ctx, digest, bucketImage(digest, bucketRecord), image.MaxRecord)
-	if err == nil || !isNotFound(err) {
-		return 0, err
-	}
-	im, f, err := t.cfg.Images.Open(ctx, digest)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = f.Close() }() // read-only
-	if err := b.store.Put(ctx, bucketImage(digest, bucketRootfs), f, im.Bytes, b.keys[digest]); err != nil {
-		return 0, err
-	}
-	return im.Bytes, b.putDocument(ctx, digest, bucketImage(digest, bucketRecord), im)
-}
-
 // putFile writes the frames of a checkpoint's file to the bucket.
 func (b *bucketOrigin) putFile(ctx context.Context, held *checkpoint.Held, name string) (moved int64, err error) {
 	to, key := b.object(&held.Manifest, name)
@@ -303,7 +267,7 @@ func (t *Transfers) Unstore(ctx context.Context, id string) error {
 	if err := t.removeAll(ctx, bucketSave(id, "files/")); err != nil {
 		return err
 	}
-	if err := errors.Join(t.unuseAll(ctx, id, bucketShared, bucketFrames), t.unuseAll(ctx, id, "images/", bucketRecord, bucketRootfs)); err != nil {
+	if err := errors.Join(t.unuseAll(ctx, id, bucketShared, bucketFrames), t.unuseAll(ctx, id, "images/", bucketRecord, bucketRootfs, bucketIndex)); err != nil {
 		return err
 	}
 	return t.unstoreSentries(ctx)

@@ -45,6 +45,10 @@ type origin interface {
 	fmt.Stringer
 	// openImage returns an image's record, and its file from an offset on.
 	openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error)
+	// openIndex returns an image's record and its encoded index.
+	openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error)
+	// openRanges returns the concatenated ranges of an image's file. They are sorted and do not overlap.
+	openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error)
 	// openCheckpoint returns a checkpoint's header, and the frames of its files from a position on.
 	openCheckpoint(ctx context.Context, id string, at checkpoint.Position) (*checkpoint.Head, io.ReadCloser, error)
 	// readSentry passes the sentry with a key to add.

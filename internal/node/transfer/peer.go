@@ -1,7 +1,9 @@
 package transfer
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -32,7 +34,25 @@ type peer struct {
 func (p *peer) String() string { return "node " + string(p.Node) }
 
 func (p *peer) openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error) {
-	raw, body, err := p.get(ctx, "/images/"+digest, url.Values{"from": {strconv.FormatInt(from, 10)}}, image.MaxRecord)
+	return p.getImage(ctx, "/images/"+digest, url.Values{"from": {strconv.FormatInt(from, 10)}}, nil)
+}
+
+func (p *peer) openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error) {
+	return p.getImage(ctx, "/images/"+digest+"/index", nil, nil)
+}
+
+func (p *peer) openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error) {
+	list, err := binary.Append([]byte{}, binary.BigEndian, ranges)
+	if err != nil {
+		return nil, err
+	}
+	_, body, err := p.getImage(ctx, "/images/"+digest+"/ranges", nil, bytes.NewReader(list))
+	return body, err
+}
+
+// getImage sends a request whose response has an image's record as its header.
+func (p *peer) getImage(ctx context.Context, path string, query url.Values, post io.Reader) (*image.Image, io.ReadCloser, error) {
+	raw, body, err := p.request(ctx, path, query, post, image.MaxRecord)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,6 +95,15 @@ func (t *Transfers) Guest(ctx context.Context, id types.SandboxID, size types.Re
 
 // get requests an artifact, and returns its header and the rest of the response. The request fails if the peer stalls.
 func (p *peer) get(ctx context.Context, path string, query url.Values, limit int) (head []byte, body *stallReader, err error) {
+	return p.request(ctx, path, query, nil, limit)
+}
+
+// request is get with an optional request body, which makes it a POST.
+func (p *peer) request(ctx context.Context, path string, query url.Values, post io.Reader, limit int) (head []byte, body *stallReader, err error) {
+	method := http.MethodGet
+	if post != nil {
+		method = http.MethodPost
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	transport := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -90,7 +119,7 @@ func (p *peer) get(ctx context.Context, path string, query url.Values, limit int
 			_ = answer.Close() // not needed
 		}
 	}()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+path+"?"+query.Encode(), nil)
+	req, err := http.NewRequestWithContext(ctx, method, "http://node"+path+"?"+query.Encode(), post)
 	if err != nil {
 		return nil, nil, errdefs.Invalidf("build the request to %s for %.200q: %v", p, path, err)
 	}

@@ -1,9 +1,11 @@
 package transfer
 
 import (
+	"bufio"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
@@ -19,9 +22,15 @@ import (
 // prefixed with its length (4 bytes, big endian), and then the data from that position on: the rest of the image, or the frames that
 // package checkpoint describes. A body that stops before the last byte of the last file was interrupted. A departing guest is fetched with
 // GET /guests/ID?generation=NUMBER, in one piece and without resumption.
+//
+// GET /images/DIGEST/index responds with the same header and the image's index. POST /images/DIGEST/ranges takes a list of offsets and
+// lengths (8 bytes each, big endian), and responds with the header and those ranges. Nodes before 0.3 respond to both with status 404.
 
 // stallTimeout is how long the other side of a transfer may be idle.
 const stallTimeout = 30 * time.Second
+
+// maxRanges limits the memory of a request for ranges.
+const maxRanges = 1 << 20
 
 // statuses maps error kinds to HTTP statuses. The first match applies.
 //
@@ -41,19 +50,25 @@ var statuses = []struct {
 // guest of the departing sandbox {id} with the given generation, after calling BeginGuest.
 func (t *Transfers) Handler(guest func(w http.ResponseWriter, r *http.Request, generation int64) error) http.Handler {
 	mux := http.NewServeMux()
-	serve := func(pattern, number string, send func(w http.ResponseWriter, r *http.Request, n int64) error) {
+	handle := func(pattern string, send func(w http.ResponseWriter, r *http.Request) error) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			n, err := strconv.ParseInt(r.URL.Query().Get(number), 10, 64)
-			if err != nil || n < 0 {
-				http.Error(w, number+": expected a number", http.StatusBadRequest)
-				return
-			}
 			out := &stallWriter{ResponseWriter: w, control: http.NewResponseController(w), timeout: stallTimeout}
-			if err := send(out, r, n); err != nil {
+			if err := send(out, r); err != nil {
 				t.writeError(out, r, err)
 			}
 		})
 	}
+	serve := func(pattern, number string, send func(w http.ResponseWriter, r *http.Request, n int64) error) {
+		handle(pattern, func(w http.ResponseWriter, r *http.Request) error {
+			n, err := strconv.ParseInt(r.URL.Query().Get(number), 10, 64)
+			if err != nil || n < 0 {
+				return errdefs.Invalidf("%s: expected a number", number)
+			}
+			return send(w, r, n)
+		})
+	}
+	handle("GET /images/{digest}/index", t.sendIndex)
+	handle("POST /images/{digest}/ranges", t.sendRanges)
 	serve("GET /images/{digest}", "from", t.sendImage)
 	serve("GET /checkpoints/{id}", "from", t.sendCheckpoint)
 	serve("GET /sentries/{key}", "from", t.sendSentry)
@@ -95,20 +110,72 @@ func (t *Transfers) writeError(w *stallWriter, r *http.Request, err error) {
 }
 
 func (t *Transfers) sendImage(w http.ResponseWriter, r *http.Request, from int64) error {
+	return t.sendParts(w, r, func(size int64) ([]image.Range, error) {
+		if from > size {
+			return nil, errdefs.Invalidf("offset %d: the image has only %d bytes", from, size)
+		}
+		return []image.Range{{Off: from, Bytes: size - from}}, nil
+	})
+}
+
+func (t *Transfers) sendRanges(w http.ResponseWriter, r *http.Request) error {
+	return t.sendParts(w, r, func(size int64) ([]image.Range, error) { return readRanges(bufio.NewReader(r.Body), size) })
+}
+
+// readRanges decodes a list of ranges of a file. They must be sorted and must not overlap.
+func readRanges(r io.Reader, size int64) (ranges []image.Range, err error) {
+	for end := int64(0); len(ranges) <= maxRanges; {
+		var next image.Range
+		switch err := binary.Read(r, binary.BigEndian, &next); {
+		case errors.Is(err, io.EOF):
+			return ranges, nil
+		case err != nil:
+			return nil, errdefs.Invalidf("read the ranges: %v", err)
+		case next.Off < end || next.Bytes <= 0 || next.Bytes > size-next.Off:
+			return nil, errdefs.Invalidf("invalid range of %d bytes at offset %d, after %d of %d bytes", next.Bytes, next.Off, end, size)
+		}
+		ranges, end = append(ranges, next), next.Off+next.Bytes
+	}
+	return nil, errdefs.Invalidf("more than %d ranges", maxRanges)
+}
+
+// sendParts sends an image's record, and the ranges that choose returns for its size.
+func (t *Transfers) sendParts(w http.ResponseWriter, r *http.Request, choose func(size int64) ([]image.Range, error)) error {
 	im, f, err := t.cfg.Images.Open(r.Context(), r.PathValue("digest"))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }() // read-only
-	if from > im.Bytes {
-		return errdefs.Invalidf("image %s at offset %d: it has only %d bytes", im.Digest, from, im.Bytes)
+	ranges, err := choose(im.Bytes)
+	if err != nil {
+		return fmt.Errorf("image %s: %w", im.Digest, err)
 	}
 	if err := writeHead(w, im); err != nil {
 		return err
 	}
 	// Copy in chunks, so that each write gets its own deadline.
 	buf := make([]byte, 1<<20)
-	_, err = io.CopyBuffer(onlyWriter{w}, io.NewSectionReader(onlyReaderAt{f}, from, im.Bytes-from), buf)
+	for _, part := range ranges {
+		if _, err := io.CopyBuffer(onlyWriter{w}, io.NewSectionReader(onlyReaderAt{f}, part.Off, part.Bytes), buf); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendIndex flushes the record first. A receiver without a related image then closes the connection, which stops the hashing.
+func (t *Transfers) sendIndex(w http.ResponseWriter, r *http.Request) error {
+	im, err := t.cfg.Images.Get(r.Context(), r.PathValue("digest"))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(writeHead(w, im), http.NewResponseController(w).Flush()); err != nil {
+		return err
+	}
+	err = t.cfg.Images.WriteIndex(r.Context(), im.Digest, w)
+	if r.Context().Err() != nil {
+		return nil //nolint:nilerr // the receiver does not need the index
+	}
 	return err
 }
 

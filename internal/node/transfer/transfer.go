@@ -51,6 +51,7 @@ type Images interface {
 	Get(ctx context.Context, digest string) (image.Image, error)
 	Open(ctx context.Context, digest string) (image.Image, *os.File, error)
 	Import(ctx context.Context, digest string) (*image.Import, error)
+	WriteIndex(ctx context.Context, digest string, w io.Writer) error
 	SweepPartial(ctx context.Context) error
 }
 
@@ -114,67 +115,6 @@ func (t *Transfers) once(ctx context.Context, what string, move func(context.Con
 		moved = 0
 	}
 	return moved, err
-}
-
-// Image fetches an image and returns the bytes transferred, which is 0 if the node had it. It records the image as needed by the template.
-// Without a template, the image stays while a sandbox or checkpoint needs it.
-func (t *Transfers) Image(ctx context.Context, digest string, template types.TemplateID, from Sources) (moved int64, err error) {
-	t.cfg.Holds.Hold(digest)
-	defer t.cfg.Holds.Release(digest)
-	im, err := t.cfg.Images.Get(ctx, digest)
-	if isNotFound(err) {
-		moved, err = t.once(ctx, "image "+digest, func(ctx context.Context) (int64, error) {
-			moved, err := t.getImage(ctx, digest, from)
-			if errors.Is(err, errdefs.ErrConflict) { // a partial download from an earlier process was corrupt and has been discarded
-				var n int64
-				n, err = t.getImage(ctx, digest, from)
-				moved += n
-			}
-			return moved, err
-		})
-		if err == nil {
-			im, err = t.cfg.Images.Get(ctx, digest)
-		}
-	}
-	if err == nil {
-		err = t.cfg.Needed(ctx, &im, template)
-	}
-	if err != nil {
-		return moved, fmt.Errorf("fetch image %s: %w", digest, err)
-	}
-	return moved, nil
-}
-
-// getImage downloads an image from the first source that has it.
-func (t *Transfers) getImage(ctx context.Context, digest string, from Sources) (moved int64, err error) {
-	startedAt := time.Now()
-	if _, err := t.cfg.Images.Get(ctx, digest); err == nil {
-		return 0, nil // fetched concurrently
-	}
-	im, err := t.cfg.Images.Import(ctx, digest)
-	if err != nil {
-		return 0, err
-	}
-	defer im.Close()
-	var record *image.Image
-	moved, err = t.fromAny(ctx, "image "+digest, from, func(ctx context.Context, o origin) (int64, error) {
-		r, body, err := o.openImage(ctx, digest, im.Have())
-		if err != nil {
-			return 0, err
-		}
-		defer func() { _ = body.Close() }() // read-only
-		record = r
-		return im.Receive(ctx, r, body)
-	})
-	if err != nil {
-		return moved, errors.Join(err, discardIf(isDiskFull(err), im.Discard))
-	}
-	if _, err := im.Commit(record); err != nil {
-		return moved, err
-	}
-	t.log.InfoContext(ctx, "image fetched", slog.String("op", "fetch"), slog.String("image", digest), slog.Int64("bytes", moved),
-		slog.Duration("after", time.Since(startedAt)))
-	return moved, nil
 }
 
 // Checkpoint fetches a checkpoint and its image, and returns the bytes transferred, which is 0 if the node had both. replica marks it as a

@@ -1,0 +1,200 @@
+package image
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+)
+
+// noise returns text without equal blocks.
+func noise(seed byte, n int) string {
+	raw := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(raw)
+	return string(raw)
+}
+
+// onTop composes an image from a layer of name -> contents.
+func onTop(t *testing.T, s *Store, under Image, files ...string) Image {
+	t.Helper()
+	r := s.NewRecorder()
+	defer closeTest(t, r)
+	img, err := s.Compose(t.Context(), under.Digest, []string{record(t, r, files...)}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return img
+}
+
+// fetch imports an image with a seed if there is one, and returns the bytes read from the source. The stream stops after limit bytes.
+func fetch(tb testing.TB, from, to *Store, digest string, limit int64) (moved int64, err error) {
+	tb.Helper()
+	check := func(err error) {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
+	}
+	img, f, err := from.Open(tb.Context(), digest)
+	check(err)
+	defer func() { check(f.Close()) }()
+	im, err := to.Import(tb.Context(), digest)
+	check(err)
+	defer im.Close()
+	missing := []Range{{im.Have(), img.Bytes - im.Have()}}
+	seed, err := im.Seed(tb.Context(), &img)
+	check(err)
+	if seed != "" {
+		var raw bytes.Buffer
+		check(from.WriteIndex(tb.Context(), digest, &raw))
+		index, err := ReadIndex(&raw, img.Bytes)
+		check(err)
+		missing, err = im.Reuse(tb.Context(), seed, index)
+		check(err)
+		moved = index.Bytes()
+	}
+	parts := make([]io.Reader, 0, len(missing))
+	for _, r := range missing {
+		parts = append(parts, io.NewSectionReader(f, r.Off, r.Bytes))
+	}
+	n, err := im.Receive(tb.Context(), &img, io.LimitReader(io.MultiReader(parts...), limit))
+	if err == nil {
+		_, err = im.Commit(&img)
+	}
+	return moved + n, err
+}
+
+func mustFetch(tb testing.TB, from, to *Store, img Image) int64 {
+	tb.Helper()
+	moved, err := fetch(tb, from, to, img.Digest, img.Bytes)
+	if err = errors.Join(err, to.Verify(tb.Context(), img.Digest)); err != nil {
+		tb.Fatal(err)
+	}
+	return moved
+}
+
+func TestImportReusesRelatedImage(t *testing.T) {
+	const size, small = 3<<20 + 1, 32 << 10
+	from := newStore(t, nil)
+	tiny := base(t, from)
+	under := onTop(t, from, tiny, "m/large", noise(1, size), "m/same1", "same", "m/same2", "same", "m/zeros", string(make([]byte, 1<<20)))
+	one, two := onTop(t, from, under, "a/task", "one"), onTop(t, from, under, "a/task", "two", "m/.wh.same1", "", "z/test", "two")
+	deep := onTop(t, from, onTop(t, from, one, "b/more", "more"), "c/most", "most")
+	for name, c := range map[string]struct {
+		have []Image
+		want Image
+	}{
+		"its base":        {[]Image{under}, one},
+		"a sibling":       {[]Image{one}, two},
+		"a child":         {[]Image{two}, under},
+		"a distant child": {[]Image{deep}, two},
+		"the closest":     {[]Image{tiny, one}, two},
+	} {
+		to := newStore(t, nil)
+		for _, img := range c.have {
+			mustFetch(t, from, to, img)
+		}
+		if moved := mustFetch(t, from, to, c.want); moved > small {
+			t.Errorf("with %s: %d of %d bytes were transferred", name, moved, c.want.Bytes)
+		}
+		assertNoPartial(t, to)
+	}
+}
+
+func TestImportWithSeedResumes(t *testing.T) {
+	from, to := newStore(t, nil), newStore(t, nil)
+	under := onTop(t, from, base(t, from), "b", noise(1, 1<<20), "d", noise(2, 1<<20))
+	img := onTop(t, from, under, "a", noise(3, 100_000), "c", string(make([]byte, 100_000)), "e", noise(4, 100_000))
+	mustFetch(t, from, to, under)
+	const limit = 30_001
+	for tries := 1; ; tries++ {
+		_, err := fetch(t, from, to, img.Digest, limit)
+		if err == nil && tries > 300_000/limit {
+			break
+		}
+		if !errors.Is(err, errdefs.ErrUnavailable) || tries > 350_000/limit {
+			t.Fatalf("transfer %d: %v", tries, err)
+		}
+	}
+	if err := to.Verify(t.Context(), img.Digest); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestImportSharesBlocks imports more than the disk could store without reflinks.
+func TestImportSharesBlocks(t *testing.T) {
+	const size = 32 << 20
+	from, to := newStore(t, nil), newStore(t, func(c *Config) { c.Dir = filepath.Join(reflinkDisk(t), "store") })
+	under := onTop(t, from, base(t, from), "large", noise(1, size))
+	img := onTop(t, from, under, "app/main.py", "print()")
+	mustFetch(t, from, to, under)
+	filler, err := os.Create(filepath.Join(to.cfg.Dir, "filler"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeTest(t, filler)
+	usedBytes(t, to.cfg.Dir) // syncs
+	var st unix.Statfs_t
+	if err := unix.Statfs(to.cfg.Dir, &st); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Fallocate(int(filler.Fd()), 0, 0, int64(st.Bavail)*st.Bsize-spareBytes-size/2); err != nil {
+		t.Fatal(err)
+	}
+	before := usedBytes(t, to.cfg.Dir)
+	mustFetch(t, from, to, img)
+	if grown := usedBytes(t, to.cfg.Dir) - before; grown > size/8 {
+		t.Errorf("an image of %d bytes takes %d more", img.Bytes, grown)
+	}
+}
+
+func TestIndexSurvivesDamagedCache(t *testing.T) {
+	s := newStore(t, nil)
+	img := base(t, s)
+	dir, _ := s.dirOf(img.Digest)
+	var first, second bytes.Buffer
+	err := errors.Join(s.WriteIndex(t.Context(), img.Digest, &first), os.Truncate(filepath.Join(dir, indexFile), entryBytes+1),
+		s.WriteIndex(t.Context(), img.Digest, &second))
+	if err != nil || !bytes.Equal(first.Bytes(), second.Bytes()) {
+		t.Errorf("indexes of %d and %d bytes, %v; want equal ones", first.Len(), second.Len(), err)
+	}
+}
+
+// FuzzMatch checks that the ranges cover the rest of an image exactly, whatever index the source sends.
+func FuzzMatch(f *testing.F) {
+	entry := func(blocks, sum byte) []byte {
+		return append([]byte{0, 0, blocks << 4, 0}, bytes.Repeat([]byte{sum}, sumBytes)...)
+	}
+	f.Add(bytes.Join([][]byte{entry(1, 1), entry(2, 2), entry(1, 1)}, nil), bytes.Join([][]byte{entry(1, 1), entry(3, 2)}, nil), uint16(5))
+	f.Add(entry(4, 1), entry(0, 1), uint16(0))
+	f.Add(entry(5, 1), entry(4, 1), uint16(0))
+	f.Fuzz(func(t *testing.T, a, b []byte, from uint16) {
+		const size = 4 * chunkAlign
+		want, err := ReadIndex(bytes.NewReader(a), size)
+		seed, _ := ReadIndex(bytes.NewReader(b), size)
+		if err != nil {
+			return
+		}
+		at := int64(from) % size
+		for reused, missing := match(want, seed, at); len(reused)+len(missing) > 0; {
+			switch {
+			case len(missing) > 0 && missing[0].Off == at:
+				at, missing = at+missing[0].Bytes, missing[1:]
+			case len(reused) > 0 && reused[0].at == at && reused[0].Off+reused[0].Bytes <= size:
+				at, reused = at+reused[0].Bytes, reused[1:]
+			default:
+				t.Fatalf("nothing starts at %d: %v, %v", at, reused, missing)
+			}
+		}
+		if at != size {
+			t.Errorf("the ranges end at %d, want %d", at, size)
+		}
+	})
+}
