@@ -158,7 +158,7 @@ func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source
 func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
 	var last error
 	for len(t.targets) > 0 {
-		err := mg.fetch(ctx, t.targets[0], &agentv1.FetchRequest{ImageDigest: t.Sandbox.ImageDigest, TemplateId: string(t.Sandbox.TemplateID)})
+		err := mg.cluster.Fetch(ctx, t.targets[0], &agentv1.FetchRequest{ImageDigest: t.Sandbox.ImageDigest, TemplateId: string(t.Sandbox.TemplateID)})
 		if err == nil {
 			return nil
 		}
@@ -166,29 +166,6 @@ func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
 		t.targets = t.targets[1:]
 	}
 	return fmt.Errorf("move sandbox %s: fetch its image: %w", t.Sandbox.ID, last)
-}
-
-// fetch makes a node fetch an image or checkpoint from its peers, unless it already has it.
-func (mg *Migrator) fetch(ctx context.Context, node types.NodeID, req *agentv1.FetchRequest) error {
-	what := req.GetImageDigest() + req.GetCheckpointId()
-	if what == "" || req.GetWarm() == nil && !mg.cluster.Nodes.Lacks(node, what) {
-		return nil
-	}
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
-	if req.Peers == nil {
-		req.Peers = mg.cluster.Nodes.Peers(node, what)
-	}
-	req.Bucket, req.Keys = mg.cluster.Limits.Bucket, mg.cluster.CopyKeys(what)
-	if _, err := agent.Fetch(ctx, req); err != nil {
-		return fmt.Errorf("node %s: fetch %s: %w", node, what, wire.FromNode(node, err))
-	}
-	if !req.GetReplica() {
-		mg.cluster.Nodes.SetImage(node, what, true)
-	}
-	return nil
 }
 
 // depart saves the sandbox on the source. If the source does not respond, it may have saved it, so depart tells it to continue.

@@ -271,10 +271,10 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		r.Bucket = true
 		return mg.publishReplicas(ctx, r)
 	}
-	if err := mg.fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
+	if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
 		return err
 	}
-	err := mg.fetch(ctx, j.Node, &agentv1.FetchRequest{
+	err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{
 		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true,
 	})
 	if err != nil {
@@ -293,13 +293,13 @@ func (mg *Migrator) CopyBuild(ctx context.Context, j Job) error {
 	if j.warm && j.Build.Checkpoint == "" {
 		req.Warm = wire.ResourcesToWire(cluster.OrElse(j.Build.Resources, mg.cluster.Limits.DefaultResources))
 	}
-	if err := mg.fetch(ctx, j.Node, req); err != nil {
+	if err := mg.cluster.Fetch(ctx, j.Node, req); err != nil {
 		return err
 	}
 	if j.Build.Checkpoint == "" {
 		return nil
 	}
-	return mg.fetch(ctx, j.Node, &agentv1.FetchRequest{CheckpointId: j.Build.ID})
+	return mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{CheckpointId: j.Build.ID})
 }
 
 // forgetReplica deletes a replica from a node.

@@ -378,10 +378,12 @@ func (c *Manager) launch(ctx context.Context, t task) error {
 		if err != nil {
 			return err
 		}
-		if err := c.send(ctx, node, t.message); err != nil {
-			return err
+		if !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
+			if err := c.send(ctx, node, t.message); err != nil {
+				return err
+			}
+			t.message = nil
 		}
-		t.message = nil
 	}
 	select {
 	case c.Builds.queue <- t:

@@ -51,7 +51,29 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 	if err := bd.sendFiles(ctx, node, t); err != nil {
 		return err
 	}
+	if err := bd.sendBase(ctx, node, t); err != nil {
+		return err
+	}
 	return bd.send(ctx, node, t.message)
+}
+
+// sendBase has a node fetch the base image of a build, if it lacks it.
+func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) error {
+	digest := t.message.GetBaseImageDigest()
+	if !bd.cluster.Nodes.Lacks(node, digest) {
+		return nil
+	}
+	all, err := bd.Records.Templates(ctx)
+	if err != nil {
+		return fmt.Errorf("find the base template: %w", err)
+	}
+	owner := t.template // a node retains an image only for a template
+	for i := range all {
+		if usesImage(all[i:i+1], digest) {
+			owner = all[i].ID
+		}
+	}
+	return bd.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: digest, TemplateId: string(owner)})
 }
 
 // nodeFor chooses the node for a build.

@@ -1,0 +1,33 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
+
+// Fetch makes a node fetch an image or checkpoint from its peers, unless it already has it.
+func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.FetchRequest) error {
+	what := req.GetImageDigest() + req.GetCheckpointId()
+	if what == "" || req.GetWarm() == nil && !c.Nodes.Lacks(node, what) {
+		return nil
+	}
+	agent, err := c.Agent(node)
+	if err != nil {
+		return err
+	}
+	if req.Peers == nil {
+		req.Peers = c.Nodes.Peers(node, what)
+	}
+	req.Bucket, req.Keys = c.Limits.Bucket, c.CopyKeys(what)
+	if _, err := agent.Fetch(ctx, req); err != nil {
+		return fmt.Errorf("node %s: fetch %s: %w", node, what, wire.FromNode(node, err))
+	}
+	if !req.GetReplica() {
+		c.Nodes.SetImage(node, what, true)
+	}
+	return nil
+}
