@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -121,4 +122,17 @@ func TestKilledCompose(t *testing.T) {
 			t.Errorf("composed after the kill: %s, %v; want %s", again.Digest, err, img.Digest)
 		}
 	}
+}
+
+// TestRemoveOnFullDisk removes an image when not even a directory can be created.
+func TestRemoveOnFullDisk(t *testing.T) {
+	disk := smallDisk(t, "8m,nr_inodes=100")
+	s := newStore(t, func(c *Config) { c.Dir = filepath.Join(disk, "store") })
+	img := base(t, s)
+	for i := 0; os.Mkdir(filepath.Join(disk, strconv.Itoa(i)), 0o700) == nil; i++ {
+	}
+	if err := s.Remove(t.Context(), img.Digest); err != nil {
+		t.Error(err)
+	}
+	assertNoLeftovers(t, s)
 }

@@ -2,6 +2,7 @@ package image
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/debootstrap"
@@ -122,14 +124,33 @@ func (s *Store) Remove(_ context.Context, digest string) error {
 	return nil
 }
 
-// discard atomically moves a path to the temporary directory and then deletes it.
+// discard atomically moves a path to the temporary directory and then deletes it. It creates nothing, so that it works on a full disk.
 func (s *Store) discard(path string) error {
-	trash, err := os.MkdirTemp(s.tempDir(), "gone-")
-	if err != nil {
+	trash := filepath.Join(s.tempDir(), "gone-"+rand.Text())
+	if err := os.Rename(path, trash); err != nil {
 		return err
 	}
-	err = os.Rename(path, filepath.Join(trash, filepath.Base(path)))
-	return errors.Join(err, os.RemoveAll(trash))
+	return os.RemoveAll(trash)
+}
+
+// MarkUsed sets an image's last use to now. The modification time of its record stores it.
+func (s *Store) MarkUsed(digest string) {
+	if dir, err := s.dirOf(digest); err == nil {
+		_ = os.Chtimes(filepath.Join(dir, recordFile), time.Time{}, time.Now()) // at worst the image is evicted too early
+	}
+}
+
+// LastUse returns when an image was stored or last marked as used. ok is false if the store lacks it.
+func (s *Store) LastUse(digest string) (at time.Time, ok bool) {
+	dir, err := s.dirOf(digest)
+	if err != nil {
+		return at, false
+	}
+	info, err := os.Stat(filepath.Join(dir, recordFile))
+	if err != nil {
+		return at, false
+	}
+	return info.ModTime(), true
 }
 
 // Verify hashes an image's file and returns ErrConflict if it does not match the digest.

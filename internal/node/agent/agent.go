@@ -83,7 +83,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 		clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}
-	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{dir: cfg.ScratchDir, growable: cfg.GrowableBytes}}
+	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{disk: cfg.usedDisk}}
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
 		Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
@@ -93,10 +93,10 @@ func assemble(cfg Config, d *Deps) *Agent {
 		registry: rg, hooks: guestHooks{died: a.died, keepFiles: a.keepFiles},
 		engine: d.Engine, network: d.Network, dial: d.Dial, limiter: newStartLimiter(cfg.MaxStarting, cfg.MaxWaiting), volumes: a.Manager, sentries: d.Sentries,
 	}
-	a.artifacts = &artifacts{registry: rg, garbage: map[string]*garbage{}}
+	a.artifacts = &artifacts{registry: rg, garbage: map[string]*garbage{}, evicting: map[string]bool{}}
 	a.artifacts.transfers = transfer.New(transfer.Config{
 		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, Bucket: d.Bucket, Holds: &a.artifacts.held,
-		Needed: a.artifacts.recordImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
+		Needed: a.artifacts.recordImage, Retains: a.retainsImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
 	})
 	parker, _ := d.Engine.(engine.Prestarter) // not every engine can prestart processes
 	a.guests.sentryPool.Parker, a.guests.sentryPool.Max, a.guests.sentryPool.Timeout, a.guests.sentryPool.Log = parker, cfg.MaxPrestarted, cfg.GuestTimeout, rg.log

@@ -31,6 +31,9 @@ type artifacts struct {
 
 	mu      sync.RWMutex
 	garbage map[string]*garbage // images that no template needs, by digest
+	// evicting has the images whose eviction is in progress. epoch is the registration under which the node evicts; 0 for none.
+	evicting map[string]bool
+	epoch    int64
 }
 
 // garbage is an image that no template needs. artifacts.mu guards it.
@@ -66,21 +69,35 @@ func (ar *artifacts) imageUsed(digest string) bool {
 	if ar.held.Held(digest) {
 		return true
 	}
-	for _, m := range ar.saves.List() {
-		if m.ImageDigest == digest {
-			return true
-		}
-	}
-	for _, in := range ar.instances() {
-		if r := in.record(); r.ImageDigest == digest && !r.State.Ended() {
+	for used := range ar.usedImages {
+		if used == digest {
 			return true
 		}
 	}
 	return false
 }
 
+// usedImages yields the image of each sandbox and checkpoint. Sandboxes come first, because one may leave a checkpoint when it stops.
+func (ar *artifacts) usedImages(yield func(digest string) bool) {
+	for _, in := range ar.instances() {
+		if r := in.record(); !r.State.Ended() && !yield(r.ImageDigest) {
+			return
+		}
+	}
+	for _, m := range ar.saves.List() {
+		if !yield(m.ImageDigest) {
+			return
+		}
+	}
+}
+
 // freeImage deletes an unused image. The reconcile loop retries failures.
 func (ar *artifacts) freeImage(ctx context.Context, digest string) {
+	done, ok := ar.held.Exclude(digest) // a fetch must not adopt the image while it is being deleted
+	if !ok {
+		return
+	}
+	defer done()
 	ar.mu.Lock()
 	g := ar.garbage[digest]
 	mine := g != nil && !g.busy
@@ -146,6 +163,7 @@ func (ar *artifacts) fetchMissing(ctx context.Context, o *createSpec) error {
 
 // recordImage records a local image as needed by a template. Without a template, the image stays only while it is in use.
 func (ar *artifacts) recordImage(ctx context.Context, im *image.Image, template types.TemplateID) error {
+	ar.images.MarkUsed(im.Digest)
 	known, err := ar.journal.Images(ctx)
 	if err != nil {
 		return err
@@ -167,6 +185,7 @@ func (ar *artifacts) recordImage(ctx context.Context, im *image.Image, template 
 
 // keepImage records that a template needs an image.
 func (ar *artifacts) keepImage(ctx context.Context, im journal.Image) error {
+	ar.images.MarkUsed(im.Digest)
 	if err := ar.journal.PutImage(ctx, im); err != nil {
 		return err
 	}

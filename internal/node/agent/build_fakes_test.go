@@ -43,6 +43,7 @@ type fakeComposer struct {
 	store    *image.Store
 	composed []string // base and layers of each
 	pushed   []image.PushRequest
+	slowPush bool // a push lasts until it is canceled
 }
 
 func (f *fakeImages) layers(tb testing.TB) *fakeImages {
@@ -82,7 +83,10 @@ func (f *fakeImages) Prune(ctx context.Context, inUse []string) error {
 	return f.store.Prune(ctx, inUse)
 }
 
-func (f *fakeImages) Push(_ context.Context, r image.PushRequest, _ func(image.Progress)) error {
+func (f *fakeImages) Push(ctx context.Context, r image.PushRequest, _ func(image.Progress)) error {
+	if f.slowPush {
+		<-ctx.Done()
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pushed = append(f.pushed, r)

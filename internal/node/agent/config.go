@@ -81,6 +81,8 @@ type Config struct {
 	MemoryPressure func() bool
 	// DiskPressure returns why the node rejects new sandboxes for lack of disk space, or "" if it has enough. Default: always "".
 	DiskPressure func() string
+	// UsedDisk returns the used fraction of the node's disk. Default: that of ScratchDir, with GrowableBytes as free space.
+	UsedDisk func() float64
 	// SinceBoot returns the host's boot ID and monotonic clock. Default: read from the kernel.
 	SinceBoot func() (id string, up time.Duration)
 

@@ -37,16 +37,20 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	a.artifacts.held.Hold(o.pool.Digest) // until the sandbox's record refers to the image
 	in, path, err := a.creator.createOnce(ctx, o)
+	a.artifacts.held.Release(o.pool.Digest)
 	if errors.Is(err, syscall.ENOSPC) {
 		err = errdefs.Unavailablef("the disk of node %s is full: the node recovers automatically once space is freed (%v)", a.node, err)
 	}
 	a.metrics.created(path, err, startedAt)
 	if err != nil {
+		a.wakeReconciler() // the image may have lost its last user
 		a.log.WarnContext(ctx, "sandbox not created", slog.String("op", "create"), slog.String("template_id", string(o.template)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
 		return nil, wire.ToConnectError(err)
 	}
+	a.images.MarkUsed(o.pool.Digest)
 	r := in.record()
 	a.log.InfoContext(ctx, "sandbox created", slog.String("op", "create"), slog.String("sandbox_id", string(in.id)),
 		slog.String("path", path), slog.Duration("after", time.Since(startedAt)))

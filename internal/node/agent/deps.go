@@ -55,6 +55,8 @@ type images interface {
 	Remove(ctx context.Context, digest string) error
 	List(ctx context.Context) ([]image.Image, error)
 	Recover(ctx context.Context) error
+	MarkUsed(digest string)
+	LastUse(digest string) (at time.Time, ok bool)
 	transfer.Images
 	builder.Images
 }

@@ -8,7 +8,8 @@
 // Each of its components depends only on those before it:
 //
 //   - registry has the sandboxes and their records (registry.go, clock.go).
-//   - artifacts tracks which images and checkpoints are needed (artifacts.go). Package transfer fetches missing ones.
+//   - artifacts tracks which images and checkpoints are needed (artifacts.go), and evicts unused images (evict.go). Package
+//     transfer fetches missing ones.
 //   - guests starts, connects to and stops guests (start.go, guest.go, dial.go, memory.go).
 //   - pools creates warm sandboxes and admits all sandboxes (warm.go, admit.go). Package warmpool tracks the warm ones.
 //   - saver pauses, resumes, snapshots and rolls back (checkpoint.go, pause.go, resume.go, rollback.go).

@@ -20,11 +20,14 @@ type sourceRequest interface {
 }
 
 func sourcesOf(r sourceRequest) transfer.Sources {
-	s := transfer.Sources{Bucket: r.GetBucket(), Keys: r.GetKeys()}
-	for _, p := range r.GetPeers() {
-		s.Peers = append(s.Peers, transfer.Peer{Node: types.NodeID(p.GetNodeId()), Address: p.GetAddress()})
+	return transfer.Sources{Peers: peersOf(r.GetPeers()), Bucket: r.GetBucket(), Keys: r.GetKeys()}
+}
+
+func peersOf(list []*agentv1.Peer) (peers []transfer.Peer) {
+	for _, p := range list {
+		peers = append(peers, transfer.Peer{Node: types.NodeID(p.GetNodeId()), Address: p.GetAddress()})
 	}
-	return s
+	return peers
 }
 
 // Fetch downloads an image or a checkpoint from a peer or the bucket.

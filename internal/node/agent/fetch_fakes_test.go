@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -30,6 +31,14 @@ func (f *fakeImages) Import(_ context.Context, digest string) (*image.Import, er
 func (f *fakeImages) WriteIndex(_ context.Context, digest string, _ io.Writer) error {
 	return errdefs.NotFoundf("image %s has no file", digest)
 }
+
+func (f *fakeImages) MarkUsed(string) {}
+
+func (f *fakeImages) LastUse(string) (time.Time, bool) { return time.Time{}, false }
+
+func (r realImages) MarkUsed(digest string) { r.store.MarkUsed(digest) }
+
+func (r realImages) LastUse(digest string) (time.Time, bool) { return r.store.LastUse(digest) }
 
 func (f *fakeImages) SweepPartial(context.Context) error { return nil }
 

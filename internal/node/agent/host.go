@@ -29,8 +29,7 @@ type usedShares struct{ cpu, memory, disk float64 }
 
 // meter measures the host's usage.
 type meter struct {
-	dir      string       // a directory on the measured file system
-	growable func() int64 // the bytes by which it can grow
+	disk func() float64
 
 	mu          sync.Mutex
 	at          time.Time
@@ -52,7 +51,7 @@ func (m *meter) now() usedShares {
 	}
 	stat, _ := os.ReadFile("/proc/stat")
 	info, _ := os.ReadFile("/proc/meminfo")
-	memory, disk := memoryShare(info), diskShare(m.dir, m.growable())
+	memory, disk := memoryShare(info), m.disk()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.updateCPU(stat)
@@ -105,6 +104,13 @@ func memoryShare(info []byte) float64 {
 	return min(1, max(0, 1-float64(available)/float64(total)))
 }
 
+func (c *Config) usedDisk() float64 {
+	if c.UsedDisk != nil {
+		return c.UsedDisk()
+	}
+	return diskShare(c.ScratchDir, c.GrowableBytes())
+}
+
 // diskShare returns the used fraction of a file system as df computes it, without the blocks reserved for root.
 // The bytes by which it can grow count as free.
 func diskShare(dir string, growable int64) float64 {
@@ -148,6 +154,7 @@ func (a *Agent) Load() *agentv1.Load {
 func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.now())
 	out.DiskPressure = a.cfg.DiskPressure()
+	out.LowDisk = isLowDisk(out.GetUsedDisk(), out.GetDiskPressure())
 	return out
 }
 

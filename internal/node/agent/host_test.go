@@ -47,7 +47,7 @@ func TestMeter(t *testing.T) {
 	if m.last.cpu > 1 {
 		t.Errorf("CPU usage exceeds 1: %v", m.last.cpu)
 	}
-	m = meter{dir: t.TempDir(), growable: func() int64 { return 0 }}
+	m = meter{disk: (&Config{ScratchDir: t.TempDir(), GrowableBytes: func() int64 { return 0 }}).usedDisk}
 	if u := m.now(); u.memory <= 0 || u.memory >= 1 || u.disk <= 0 || u.disk > 1 {
 		t.Errorf("on this host: %+v", u)
 	}

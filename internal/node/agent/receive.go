@@ -124,6 +124,8 @@ func (mv *mover) receive(ctx context.Context, in *instance, from transfer.Source
 
 // fetchFor fetches the image, the sentry and the checkpoint of a sandbox, as far as it needs them and the node lacks them.
 func (mv *mover) fetchFor(ctx context.Context, r *journal.Record, from transfer.Sources) (moved int64, err error) {
+	mv.artifacts.held.Hold(r.ImageDigest) // waits for an eviction that has not seen the sandbox
+	defer mv.artifacts.held.Release(r.ImageDigest)
 	if _, err := mv.images.Path(r.ImageDigest); err != nil {
 		if moved, err = mv.artifacts.transfers.Image(ctx, r.ImageDigest, "", from); err != nil {
 			return moved, err

@@ -21,6 +21,9 @@ func (c *Config) address() string {
 
 // register registers the node with the server and receives the settings that it needs to run sandboxes.
 func (a *reporter) register(ctx context.Context) (*registration, error) {
+	if a.primary {
+		a.artifacts.setEpoch(0)
+	}
 	ims, err := a.journal.Images(ctx)
 	if err != nil {
 		return nil, err
@@ -60,6 +63,7 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	}
 	if a.primary {
 		a.guests.egressCA.Store(resp.GetEgressCa())
+		a.artifacts.setEpoch(resp.GetEpoch())
 	}
 	if a.primary && a.guests.sentries != nil {
 		a.guests.sentries.Trust(resp.GetTrustedSentries())

@@ -103,8 +103,12 @@ func (b *Builder) unpinAll(ctx context.Context, o *buildSpec) {
 		b.holds.Release(digest)
 	}
 	o.held = nil
+	b.PruneLayers(ctx)
+}
+
+// PruneLayers deletes the layers that no image, cached step or running build needs.
+func (b *Builder) PruneLayers(ctx context.Context) {
 	if err := b.images.Prune(ctx, b.holds.all()); err != nil && ctx.Err() == nil {
 		b.log.WarnContext(ctx, "build layers not pruned", slog.Any("err", err))
 	}
-	b.host.Released()
 }

@@ -140,7 +140,7 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 	if !mine {
 		return &agentv1.BuildResponse{BuildId: bd.id}, nil
 	}
-	if err := b.startBuild(bd, o.cache, func(ctx context.Context) (buildResult, error) { return b.execute(ctx, bd, o) }); err != nil {
+	if err := b.startBuild(bd, o.cache, o.base, func(ctx context.Context) (buildResult, error) { return b.execute(ctx, bd, o) }); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
 	return &agentv1.BuildResponse{BuildId: bd.id}, nil
@@ -149,13 +149,16 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 // errCancelled is the cause of a canceled build. Users see its text.
 var errCancelled = errors.New("cancelled")
 
-// startBuild runs a build in the background. owner is its project.
-func (b *Builder) startBuild(bd *build, owner string, work func(context.Context) (buildResult, error)) error {
+// startBuild runs a build in the background. owner is its project. The image input, if there is one, is pinned while it waits and runs.
+func (b *Builder) startBuild(bd *build, owner, input string, work func(context.Context) (buildResult, error)) error {
+	b.holds.Hold(input)
 	started := b.host.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		bd.cancelWith(cancel)
 		out, err := b.runQueued(ctx, bd, owner, work)
+		b.holds.Release(input)
+		b.host.Released()
 		if cause := context.Cause(ctx); cause != nil && err != nil {
 			err = failedAt(stepOf(err), cause)
 			if !errors.Is(cause, errCancelled) {
@@ -168,6 +171,7 @@ func (b *Builder) startBuild(bd *build, owner string, work func(context.Context)
 	if started {
 		return nil
 	}
+	b.holds.Release(input)
 	err := errdefs.Unavailablef("node %s is shutting down", b.node)
 	b.finished(bd)
 	bd.finish(buildResult{}, err)

@@ -68,6 +68,7 @@ func (t *Transfers) Handler(guest func(w http.ResponseWriter, r *http.Request, g
 		})
 	}
 	handle("GET /images/{digest}/index", t.sendIndex)
+	handle("GET /images/{digest}/retained", t.sendRetained)
 	handle("POST /images/{digest}/ranges", t.sendRanges)
 	serve("GET /images/{digest}", "from", t.sendImage)
 	serve("GET /checkpoints/{id}", "from", t.sendCheckpoint)

@@ -41,6 +41,8 @@ type Config struct {
 	Holds holds
 	// Needed records a local image as needed by a template or, if template is empty, by a sandbox or checkpoint.
 	Needed func(ctx context.Context, im *image.Image, template types.TemplateID) error
+	// Retains returns nil if other nodes can rely on this node's copy of an image.
+	Retains func(ctx context.Context, digest string) error
 	// Settings returns the parcel to send with a checkpoint, which has the settings of its sandbox. It returns nil if there is none.
 	Settings func(checkpoint string) ([]byte, error)
 	Logger   *slog.Logger

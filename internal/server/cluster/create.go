@@ -20,7 +20,8 @@ func (c *Cluster) Create(ctx context.Context, node types.NodeID, msg *agentv1.Cr
 	if msg.GetCheckpointId() != "" {
 		what = msg.GetCheckpointId()
 	}
-	if c.Nodes.Lacks(node, what) {
+	lacks := c.Nodes.Lacks(node, what)
+	if lacks {
 		msg = proto.CloneOf(msg)
 		msg.Peers, msg.Bucket = c.Nodes.Peers(node, what), c.Limits.Bucket
 		msg.Keys = c.CopyKeys(msg.GetImageDigest(), msg.GetCheckpointId())
@@ -30,6 +31,8 @@ func (c *Cluster) Create(ctx context.Context, node types.NodeID, msg *agentv1.Cr
 	case err == nil && msg.Peers != nil:
 		c.Nodes.SetImage(node, msg.GetImageDigest(), true)
 		c.Nodes.SetImage(node, msg.GetCheckpointId(), true)
+	case errors.Is(err, errdefs.ErrNotFound) && !lacks && c.Nodes.Lacks(node, what): // an eviction overtook the request
+		return c.Create(ctx, node, msg)
 	case errors.Is(err, errdefs.ErrNotFound):
 		c.Nodes.SetImage(node, what, false)
 		err = MarkedAs(err, ErrTemplateMissing)

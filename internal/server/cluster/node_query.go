@@ -142,18 +142,47 @@ func (f *NodeTable) Lacks(id types.NodeID, what string) bool {
 func (f *NodeTable) Peers(to types.NodeID, what string) []*agentv1.Peer {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return asPeers(f.otherHolders(to, what), maxPeers)
+}
+
+// BeginEviction returns the request to evict an image that a node has reported as unused. It returns nil unless the given number of other
+// nodes have the image and are neither cordoned nor unreachable. With a request, the node no longer counts as a holder, so that no drain,
+// create or other eviction relies on its copy.
+func (f *NodeTable) BeginEviction(id types.NodeID, digest string, copies int) *agentv1.EvictImageRequest {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	others := slices.DeleteFunc(f.otherHolders(id, digest), func(m *nodeEntry) bool { return m.settings.Cordoned })
+	stays := len(others) < copies
+	f.setImage(id, digest, stays)
+	m := f.members[id]
+	if stays || m == nil {
+		return nil
+	}
+	return &agentv1.EvictImageRequest{
+		ImageDigest: digest, Peers: asPeers(others, copies+maxPeers), Epoch: m.epoch,
+		Copies: int32(copies), //nolint:gosec // at most the number of nodes
+	}
+}
+
+// otherHolders returns the ready nodes except one that have an image or checkpoint. It requires mu.
+func (f *NodeTable) otherHolders(except types.NodeID, what string) []*nodeEntry {
 	all := make([]*nodeEntry, 0, len(f.holders[what]))
 	for id := range f.holders[what] {
-		if m := f.members[id]; id != to && m.state == types.NodeReady {
+		if m := f.members[id]; id != except && m.state == types.NodeReady {
 			all = append(all, m)
 		}
 	}
+	return all
+}
+
+// asPeers returns the best nodes to connect to, up to a limit. It requires the table's mu.
+func asPeers(all []*nodeEntry, limit int) []*agentv1.Peer {
 	unreachable := func(m *nodeEntry) int { return btoi(m.record.Address == "") }
 	slices.SortFunc(all, func(a, b *nodeEntry) int {
 		return cmp.Or(cmp.Compare(unreachable(a), unreachable(b)), cmp.Compare(a.load.UsedCPU, b.load.UsedCPU), cmp.Compare(a.record.ID, b.record.ID))
 	})
 	out := make([]*agentv1.Peer, 0, maxPeers)
-	for _, m := range all[:min(maxPeers, len(all))] {
+	for _, m := range all[:min(limit, len(all))] {
 		out = append(out, &agentv1.Peer{NodeId: string(m.record.ID), Address: m.record.Address})
 	}
 	return out
@@ -328,6 +357,7 @@ type nodeSummary struct {
 	// Schedulable means that the node is not cordoned. GivenUp means that its paused sandboxes are recovered elsewhere.
 	Schedulable bool
 	Lost        bool
+	LowDisk     bool
 	// Has is the set of the node's images and checkpoints.
 	Has     map[string]struct{}
 	Load    float64
@@ -345,7 +375,7 @@ func (f *NodeTable) Summaries(now time.Time) []nodeSummary {
 		view := &f.views[i]
 		m := f.members[view.ID]
 		out = append(out, nodeSummary{
-			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.settings.Cordoned, Lost: f.isLost(m, now),
+			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.settings.Cordoned, Lost: f.isLost(m, now), LowDisk: m.load.LowDisk,
 			Has: view.Images, Load: m.load.UsedDisk + float64(m.load.Sandboxes)/(1+float64(m.load.Sandboxes)), Labels: m.labels, Taints: m.settings.Taints, Engines: view.Engines,
 		})
 	}

@@ -90,6 +90,8 @@ type Load struct {
 	UsedDisk   float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
+	// LowDisk means that the node would evict unused images.
+	LowDisk bool
 }
 
 // loadFromWire converts a load. It uses capacity if w has none.
@@ -101,7 +103,7 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
-		DiskPressure: w.GetDiskPressure(),
+		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(),
 	}
 }
 
@@ -314,8 +316,13 @@ func (f *NodeTable) Place(r scheduler.Request, now time.Time) scheduler.Decision
 func (f *NodeTable) SetImage(id types.NodeID, digest string, there bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.setImage(id, digest, there)
+}
+
+// setImage is SetImage for callers that hold mu.
+func (f *NodeTable) setImage(id types.NodeID, digest string, there bool) {
 	i, ok := f.at[id]
-	if !ok || digest == "" {
+	if _, has := f.holders[digest][id]; !ok || digest == "" || has == there {
 		return
 	}
 	images := maps.Clone(f.views[i].Images) // decisions may still refer to the old one

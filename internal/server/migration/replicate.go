@@ -24,6 +24,8 @@ const (
 	jobDeleteRecord jobKind = "unrecord"
 	// jobReplicate replicates a paused sandbox's checkpoint to Node, or to the bucket if Node is empty.
 	jobReplicate jobKind = "guard"
+	// jobEvict has Node evict unused images.
+	jobEvict jobKind = "evict"
 	// jobPrefetch prefetches a template build on Node, and starts warm sandboxes if warm is set.
 	jobPrefetch jobKind = "spread"
 	// jobDeleteReplica deletes an unreferenced replica from Node.
@@ -44,6 +46,8 @@ type Job struct {
 	warm     bool
 	// checkpoint is set for jobDeleteReplica and jobDeleteStored.
 	checkpoint string
+	// copies is set for jobEvict. It has the number of nodes that should have each image, or -1 for all.
+	copies map[string]int
 }
 
 // key identifies the job for deduplication and backoff.
@@ -59,6 +63,8 @@ type nodeView struct {
 	// schedulable means that the node is not cordoned. lost means that its paused sandboxes are recovered elsewhere.
 	schedulable bool
 	lost        bool
+	// lowDisk means that the node would evict unused images.
+	lowDisk bool
 	// joined is set for a node that registered recently.
 	joined bool
 	// firstSeen is when it first registered with this process.
@@ -106,6 +112,7 @@ func planCopies(v *copyView, most int) []Job {
 	p := copyPlan{copyView: v, limit: most}
 	p.recoveries()
 	p.replications()
+	p.evictions()
 	p.prefetches()
 	p.deletions()
 	return p.jobs
@@ -348,7 +355,7 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
 		if !n.ready || !n.schedulable || n.hasBuild(b) || !n.suits(b, from) || !n.runs(engine) {
 			continue
 		}
-		warm := n.joined && p.popular[b.ID]
+		warm := n.joined && !n.lowDisk && p.popular[b.ID]
 		if !warm && want >= 0 && count >= want {
 			continue
 		}

@@ -127,7 +127,7 @@ func (p *Replication) end(j *Job, err error, now time.Time) {
 	delete(p.writing, j.inBucket())
 	maps.DeleteFunc(p.failed, func(_ string, until time.Time) bool { return !now.Before(until) })
 	switch {
-	case err == nil:
+	case err == nil && j.kind != jobEvict: // a node can stay low on disk space
 	case j.kind == jobFinish:
 		p.failed[key] = now.Add(finishBackoff)
 	default:
@@ -193,7 +193,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
-			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines,
+			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines,
 			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID],
 		})
 	}
@@ -215,6 +215,8 @@ func (mg *Migrator) runJob(ctx context.Context, j Job) {
 		err = mg.deleteReplicaRecord(work, j.replica)
 	case jobReplicate:
 		err = mg.copyPaused(work, j)
+	case jobEvict:
+		err = mg.evictImages(work, j)
 	case jobPrefetch:
 		err = mg.CopyBuild(work, j)
 	case jobDeleteStored:

@@ -49,6 +49,8 @@ type Node struct {
 	Room int
 	// DiskPressure is sent in its reports.
 	DiskPressure string
+	// MaxImages is the number of images above which it is low on disk space, or 0 for no limit.
+	MaxImages int
 	// Stopping makes its reports announce a shutdown.
 	Stopping bool
 	// Old simulates a version that ignores port settings.
@@ -170,7 +172,7 @@ func (n *Node) Load() *agentv1.Load {
 func (n *Node) load() *agentv1.Load {
 	return &agentv1.Load{
 		Capacity: resources(n.Capacity), Allocated: resources(n.allocated), Sandboxes: int32(len(n.boxes)), //nolint:gosec // a test's few
-		DiskPressure: n.DiskPressure,
+		DiskPressure: n.DiskPressure, LowDisk: n.lowDisk(),
 	}
 }
 

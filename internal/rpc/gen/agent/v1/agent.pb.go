@@ -7205,6 +7205,211 @@ func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
 	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
+type ListUnusedImagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnusedImagesRequest) Reset() {
+	*x = ListUnusedImagesRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnusedImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnusedImagesRequest) ProtoMessage() {}
+
+func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
+func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+}
+
+type ListUnusedImagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Least recently used first. It is empty unless the node is low on disk space.
+	ImageDigests  []string `protobuf:"bytes,1,rep,name=image_digests,json=imageDigests,proto3" json:"image_digests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnusedImagesResponse) Reset() {
+	*x = ListUnusedImagesResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnusedImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnusedImagesResponse) ProtoMessage() {}
+
+func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
+func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *ListUnusedImagesResponse) GetImageDigests() []string {
+	if x != nil {
+		return x.ImageDigests
+	}
+	return nil
+}
+
+type EvictImageRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ImageDigest string                 `protobuf:"bytes,1,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
+	// The nodes to request a confirmation from, in order.
+	Peers []*Peer `protobuf:"bytes,2,rep,name=peers,proto3" json:"peers,omitempty"`
+	// How many of them must confirm; at least 1.
+	Copies int32 `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`
+	// The node's registration with the caller. After a newer one, the node evicts nothing.
+	Epoch         int64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EvictImageRequest) Reset() {
+	*x = EvictImageRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EvictImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EvictImageRequest) ProtoMessage() {}
+
+func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
+func (*EvictImageRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+}
+
+func (x *EvictImageRequest) GetImageDigest() string {
+	if x != nil {
+		return x.ImageDigest
+	}
+	return ""
+}
+
+func (x *EvictImageRequest) GetPeers() []*Peer {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+func (x *EvictImageRequest) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+func (x *EvictImageRequest) GetEpoch() int64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+type EvictImageResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Evicted bool                   `protobuf:"varint,1,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	// As in Load, measured after the eviction.
+	LowDisk       bool `protobuf:"varint,2,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EvictImageResponse) Reset() {
+	*x = EvictImageResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EvictImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EvictImageResponse) ProtoMessage() {}
+
+func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
+func (*EvictImageResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *EvictImageResponse) GetEvicted() bool {
+	if x != nil {
+		return x.Evicted
+	}
+	return false
+}
+
+func (x *EvictImageResponse) GetLowDisk() bool {
+	if x != nil {
+		return x.LowDisk
+	}
+	return false
+}
+
 type Load struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Capacity  *Resources             `protobuf:"bytes,1,opt,name=capacity,proto3" json:"capacity,omitempty"`
@@ -7217,14 +7422,16 @@ type Load struct {
 	UsedMemory float64 `protobuf:"fixed64,7,opt,name=used_memory,json=usedMemory,proto3" json:"used_memory,omitempty"`
 	UsedDisk   float64 `protobuf:"fixed64,8,opt,name=used_disk,json=usedDisk,proto3" json:"used_disk,omitempty"`
 	// Why the node accepts no new sandboxes for lack of disk space; empty while enough is free.
-	DiskPressure  string `protobuf:"bytes,9,opt,name=disk_pressure,json=diskPressure,proto3" json:"disk_pressure,omitempty"`
+	DiskPressure string `protobuf:"bytes,9,opt,name=disk_pressure,json=diskPressure,proto3" json:"disk_pressure,omitempty"`
+	// The node would evict unused images. Nodes before 0.3 never set it.
+	LowDisk       bool `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7236,7 +7443,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7249,7 +7456,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7313,6 +7520,13 @@ func (x *Load) GetDiskPressure() string {
 		return x.DiskPressure
 	}
 	return ""
+}
+
+func (x *Load) GetLowDisk() bool {
+	if x != nil {
+		return x.LowDisk
+	}
+	return false
 }
 
 var File_agent_v1_agent_proto protoreflect.FileDescriptor
@@ -7941,7 +8155,18 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12!\n" +
 	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\x18\n" +
-	"\x16RemoveTemplateResponse\"\xb6\x02\n" +
+	"\x16RemoveTemplateResponse\"\x19\n" +
+	"\x17ListUnusedImagesRequest\"?\n" +
+	"\x18ListUnusedImagesResponse\x12#\n" +
+	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\"\x8a\x01\n" +
+	"\x11EvictImageRequest\x12!\n" +
+	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12$\n" +
+	"\x05peers\x18\x02 \x03(\v2\x0e.agent.v1.PeerR\x05peers\x12\x16\n" +
+	"\x06copies\x18\x03 \x01(\x05R\x06copies\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x03R\x05epoch\"I\n" +
+	"\x12EvictImageResponse\x12\x18\n" +
+	"\aevicted\x18\x01 \x01(\bR\aevicted\x12\x19\n" +
+	"\blow_disk\x18\x02 \x01(\bR\alowDisk\"\xd1\x02\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -7952,7 +8177,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vused_memory\x18\a \x01(\x01R\n" +
 	"usedMemory\x12\x1b\n" +
 	"\tused_disk\x18\b \x01(\x01R\busedDisk\x12#\n" +
-	"\rdisk_pressure\x18\t \x01(\tR\fdiskPressure*h\n" +
+	"\rdisk_pressure\x18\t \x01(\tR\fdiskPressure\x12\x19\n" +
+	"\blow_disk\x18\n" +
+	" \x01(\bR\alowDisk*h\n" +
 	"\x0eCheckpointKind\x12\x1f\n" +
 	"\x1bCHECKPOINT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CHECKPOINT_KIND_MEMORY\x10\x01\x12\x19\n" +
@@ -7977,7 +8204,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\x9d\x15\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xc1\x16\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -7995,7 +8222,10 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vCancelBuild\x12\x1c.agent.v1.CancelBuildRequest\x1a\x1d.agent.v1.CancelBuildResponse\x12>\n" +
 	"\aPutFile\x12\x18.agent.v1.PutFileRequest\x1a\x19.agent.v1.PutFileResponse\x125\n" +
 	"\x04Push\x12\x15.agent.v1.PushRequest\x1a\x16.agent.v1.PushResponse\x12S\n" +
-	"\x0eRemoveTemplate\x12\x1f.agent.v1.RemoveTemplateRequest\x1a .agent.v1.RemoveTemplateResponse\x12P\n" +
+	"\x0eRemoveTemplate\x12\x1f.agent.v1.RemoveTemplateRequest\x1a .agent.v1.RemoveTemplateResponse\x12Y\n" +
+	"\x10ListUnusedImages\x12!.agent.v1.ListUnusedImagesRequest\x1a\".agent.v1.ListUnusedImagesResponse\x12G\n" +
+	"\n" +
+	"EvictImage\x12\x1b.agent.v1.EvictImageRequest\x1a\x1c.agent.v1.EvictImageResponse\x12P\n" +
 	"\rDescribeImage\x12\x1e.agent.v1.DescribeImageRequest\x1a\x1f.agent.v1.DescribeImageResponse\x128\n" +
 	"\x05Pause\x12\x16.agent.v1.PauseRequest\x1a\x17.agent.v1.PauseResponse\x12;\n" +
 	"\x06Resume\x12\x17.agent.v1.ResumeRequest\x1a\x18.agent.v1.ResumeResponse\x12A\n" +
@@ -8033,7 +8263,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -8139,29 +8369,33 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*GetBuildResponse)(nil),             // 101: agent.v1.GetBuildResponse
 	(*RemoveTemplateRequest)(nil),        // 102: agent.v1.RemoveTemplateRequest
 	(*RemoveTemplateResponse)(nil),       // 103: agent.v1.RemoveTemplateResponse
-	(*Load)(nil),                         // 104: agent.v1.Load
-	nil,                                  // 105: agent.v1.Storage.ParametersEntry
-	nil,                                  // 106: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 107: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 108: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 109: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 110: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 111: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 112: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 113: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 114: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 115: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 116: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 117: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 118: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 119: agent.v1.BuildRequest.SecretsEntry
-	(*timestamppb.Timestamp)(nil),        // 120: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 121: google.protobuf.Duration
+	(*ListUnusedImagesRequest)(nil),      // 104: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 105: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 106: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 107: agent.v1.EvictImageResponse
+	(*Load)(nil),                         // 108: agent.v1.Load
+	nil,                                  // 109: agent.v1.Storage.ParametersEntry
+	nil,                                  // 110: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 111: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 112: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 113: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 114: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 115: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 116: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 117: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 118: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 119: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 120: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 121: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 122: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 123: agent.v1.BuildRequest.SecretsEntry
+	(*timestamppb.Timestamp)(nil),        // 124: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 125: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	120, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	121, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	124, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	125, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8170,204 +8404,209 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	105, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	109, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	120, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	124, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	121, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	125, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	106, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	110, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	107, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	111, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	121, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	121, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	121, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	125, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	125, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	125, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	104, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	108, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	108, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	112, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	108, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	108, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	104, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	108, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	108, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	120, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	124, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	109, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	113, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	121, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	108, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	125, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	108, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	108, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	110, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	114, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	111, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	115, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	112, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	120, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	120, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	120, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	116, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	124, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	124, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	124, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	120, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	124, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	121, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	121, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	125, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	125, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	113, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	114, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	121, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	117, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	118, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	125, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	115, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	119, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	104, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	108, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	121, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	125, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	116, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	120, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
 	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	120, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	120, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	124, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	124, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
 	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	120, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	120, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	120, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	124, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	124, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	124, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
 	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	120, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	120, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	117, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	124, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	124, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	121, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
 	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
 	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
 	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	118, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	122, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
 	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	119, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	121, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	123, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	125, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
 	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
 	49,  // 121: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	70,  // 122: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
 	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	70,  // 124: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 125: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 126: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 127: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 128: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 129: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 130: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 131: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 132: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 133: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 134: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 135: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 136: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 137: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 138: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 139: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 140: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 141: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	68,  // 142: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 143: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 144: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 145: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 146: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 147: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 148: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 149: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 150: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 151: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 152: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 153: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 154: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 155: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 156: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 157: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 158: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 159: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 160: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 161: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 162: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 163: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 164: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 165: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 166: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 167: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 168: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 169: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 170: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 171: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 172: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 173: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 174: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 175: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 176: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 177: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 178: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 179: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 180: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	69,  // 181: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 182: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 183: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 184: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 185: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 186: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 187: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 188: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 189: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 190: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 191: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 192: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 193: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 194: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 195: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 196: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 197: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 198: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 199: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 200: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 201: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 202: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 203: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	165, // [165:204] is the sub-list for method output_type
-	126, // [126:165] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	31,  // 124: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	70,  // 125: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 126: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 127: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 128: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 129: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 130: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 131: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 132: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 133: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 134: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 135: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 136: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 137: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 138: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 139: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 140: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 141: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 142: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	104, // 143: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	106, // 144: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	68,  // 145: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 146: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 147: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 148: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 149: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 150: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 151: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 152: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 153: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 154: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 155: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 156: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 157: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 158: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 159: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 160: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 161: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 162: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 163: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 164: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 165: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 166: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 167: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 168: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 169: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 170: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 171: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 172: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 173: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 174: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 175: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 176: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 177: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 178: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 179: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 180: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 181: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 182: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 183: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	105, // 184: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	107, // 185: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	69,  // 186: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 187: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 188: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 189: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 190: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 191: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 192: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 193: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 194: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 195: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 196: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 197: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 198: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 199: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 200: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 201: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 202: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 203: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 204: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 205: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 206: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 207: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 208: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	168, // [168:209] is the sub-list for method output_type
+	127, // [127:168] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -8382,7 +8621,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   117,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -70,6 +70,11 @@ const (
 	// AgentServiceRemoveTemplateProcedure is the fully-qualified name of the AgentService's
 	// RemoveTemplate RPC.
 	AgentServiceRemoveTemplateProcedure = "/agent.v1.AgentService/RemoveTemplate"
+	// AgentServiceListUnusedImagesProcedure is the fully-qualified name of the AgentService's
+	// ListUnusedImages RPC.
+	AgentServiceListUnusedImagesProcedure = "/agent.v1.AgentService/ListUnusedImages"
+	// AgentServiceEvictImageProcedure is the fully-qualified name of the AgentService's EvictImage RPC.
+	AgentServiceEvictImageProcedure = "/agent.v1.AgentService/EvictImage"
 	// AgentServiceDescribeImageProcedure is the fully-qualified name of the AgentService's
 	// DescribeImage RPC.
 	AgentServiceDescribeImageProcedure = "/agent.v1.AgentService/DescribeImage"
@@ -159,6 +164,11 @@ type AgentServiceClient interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
+	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
+	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers confirm that they retain it. Nodes before 0.3
+	// return UNIMPLEMENTED.
+	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
@@ -322,6 +332,18 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("RemoveTemplate")),
 			connect.WithClientOptions(opts...),
 		),
+		listUnusedImages: connect.NewClient[v1.ListUnusedImagesRequest, v1.ListUnusedImagesResponse](
+			httpClient,
+			baseURL+AgentServiceListUnusedImagesProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("ListUnusedImages")),
+			connect.WithClientOptions(opts...),
+		),
+		evictImage: connect.NewClient[v1.EvictImageRequest, v1.EvictImageResponse](
+			httpClient,
+			baseURL+AgentServiceEvictImageProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("EvictImage")),
+			connect.WithClientOptions(opts...),
+		),
 		describeImage: connect.NewClient[v1.DescribeImageRequest, v1.DescribeImageResponse](
 			httpClient,
 			baseURL+AgentServiceDescribeImageProcedure,
@@ -481,6 +503,8 @@ type agentServiceClient struct {
 	putFile              *connect.Client[v1.PutFileRequest, v1.PutFileResponse]
 	push                 *connect.Client[v1.PushRequest, v1.PushResponse]
 	removeTemplate       *connect.Client[v1.RemoveTemplateRequest, v1.RemoveTemplateResponse]
+	listUnusedImages     *connect.Client[v1.ListUnusedImagesRequest, v1.ListUnusedImagesResponse]
+	evictImage           *connect.Client[v1.EvictImageRequest, v1.EvictImageResponse]
 	describeImage        *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
 	pause                *connect.Client[v1.PauseRequest, v1.PauseResponse]
 	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
@@ -644,6 +668,24 @@ func (c *agentServiceClient) Push(ctx context.Context, req *v1.PushRequest) (*v1
 // RemoveTemplate calls agent.v1.AgentService.RemoveTemplate.
 func (c *agentServiceClient) RemoveTemplate(ctx context.Context, req *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error) {
 	response, err := c.removeTemplate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListUnusedImages calls agent.v1.AgentService.ListUnusedImages.
+func (c *agentServiceClient) ListUnusedImages(ctx context.Context, req *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error) {
+	response, err := c.listUnusedImages.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EvictImage calls agent.v1.AgentService.EvictImage.
+func (c *agentServiceClient) EvictImage(ctx context.Context, req *v1.EvictImageRequest) (*v1.EvictImageResponse, error) {
+	response, err := c.evictImage.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -888,6 +930,11 @@ type AgentServiceHandler interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
+	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
+	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers confirm that they retain it. Nodes before 0.3
+	// return UNIMPLEMENTED.
+	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
@@ -1045,6 +1092,18 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceRemoveTemplateProcedure,
 		svc.RemoveTemplate,
 		connect.WithSchema(agentServiceMethods.ByName("RemoveTemplate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceListUnusedImagesHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceListUnusedImagesProcedure,
+		svc.ListUnusedImages,
+		connect.WithSchema(agentServiceMethods.ByName("ListUnusedImages")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceEvictImageHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceEvictImageProcedure,
+		svc.EvictImage,
+		connect.WithSchema(agentServiceMethods.ByName("EvictImage")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceDescribeImageHandler := connect.NewUnaryHandlerSimple(
@@ -1219,6 +1278,10 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServicePushHandler.ServeHTTP(w, r)
 		case AgentServiceRemoveTemplateProcedure:
 			agentServiceRemoveTemplateHandler.ServeHTTP(w, r)
+		case AgentServiceListUnusedImagesProcedure:
+			agentServiceListUnusedImagesHandler.ServeHTTP(w, r)
+		case AgentServiceEvictImageProcedure:
+			agentServiceEvictImageHandler.ServeHTTP(w, r)
 		case AgentServiceDescribeImageProcedure:
 			agentServiceDescribeImageHandler.ServeHTTP(w, r)
 		case AgentServicePauseProcedure:
@@ -1336,6 +1399,14 @@ func (UnimplementedAgentServiceHandler) Push(context.Context, *v1.PushRequest) (
 
 func (UnimplementedAgentServiceHandler) RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.RemoveTemplate is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ListUnusedImages is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.EvictImage is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error) {
