@@ -147,3 +147,38 @@ func benchArchive(b *testing.B, files int) []byte {
 	}
 	return buf.Bytes()
 }
+
+// BenchmarkImport imports an image that adds a small layer to a base of 342 MiB, into a store that has the base. moved-MiB is what the
+// source sends per image, and disk-MiB is as in BenchmarkCompose. The time includes the source's hashing for the index. of-full is that
+// time as a fraction of the import of the base, which reads it from a local file.
+func BenchmarkImport(b *testing.B) {
+	from, under := benchStore(b)
+	to, err := New(Config{Dir: from.cfg.Dir + "-second"})
+	if err != nil {
+		b.Fatal(err)
+	}
+	timed := func(img Image) (int64, time.Duration) {
+		began := time.Now()
+		moved, err := fetch(b, from, to, img.Digest, img.Bytes)
+		if err != nil {
+			b.Fatal(err)
+		}
+		return moved, time.Since(began)
+	}
+	_, full := timed(under)
+	var moved, disk int64
+	var took time.Duration
+	for i := 0; b.Loop(); i++ {
+		img, err := from.Compose(b.Context(), under.Digest, []string{benchLayer(b, from, i)}, nil)
+		if err != nil {
+			b.Fatal(err)
+		}
+		before := usedBytes(b, to.cfg.Dir)
+		n, d := timed(img)
+		moved, disk, took = moved+n, disk+usedBytes(b, to.cfg.Dir)-before, took+d
+	}
+	b.ReportMetric(float64(took)/float64(b.N), "ns/op")
+	b.ReportMetric(float64(took)/float64(b.N)/float64(full), "of-full")
+	b.ReportMetric(float64(moved)/float64(b.N)/(1<<20), "moved-MiB")
+	b.ReportMetric(float64(disk)/float64(b.N)/(1<<20), "disk-MiB")
+}

@@ -93,6 +93,30 @@ func checkTemplatePrefetch(t *testing.T, c *harness.Cluster) {
 	if moved := fetchedBytes(t, append(c.Nodes, joiner)...) - movedBefore; moved > whole/10 {
 		t.Errorf("two copies of a template that adds one file took %d bytes; its base has %d", moved, whole)
 	}
+	t.Run("eviction", func(t *testing.T) { checkEviction(t, c, joiner) })
+}
+
+// checkEviction leaves a node too little disk space. It must evict app, but not base, which a sandbox uses.
+func checkEviction(t *testing.T, c *harness.Cluster, m *harness.Machine) {
+	t.Helper()
+	evicted := func() int { return len(m.LogLines(`"msg":"image evicted"`, 100)) }
+	mustRun(t, c.Server, "template", "placement", "app", "on_demand")
+	m.Signal(os.Interrupt)
+	m.Again("--reserved-disk", "1000000GiB")
+	c.Wait("an eviction", func(context.Context) bool { return evicted() > 0 })
+	m.Signal(os.Interrupt)
+	m.Again("--reserved-disk", "16MiB")
+	before, s := fetchedBy(m), client.Sandbox{}
+	c.Wait("a sandbox from the evicted template", func(ctx context.Context) bool {
+		var err error
+		s, err = c.Client().CreateSandbox(ctx, client.CreateSandboxRequest{
+			Template: "app", Metadata: map[string]string{"cloister.dev/node-selector": "cloister.dev/node=" + mustNode(t, c, m).ID},
+		})
+		return err == nil
+	})
+	if out := mustRun(t, c.Server, "sandbox", "exec", s.ID, "--", "cat", "/built"); out != "app\n" || evicted() != 1 || fetchedBy(m) != before+1 {
+		t.Errorf("read %q after %d evictions and %d fetches; want the template's file after one of each", out, evicted(), fetchedBy(m)-before)
+	}
 }
 
 // buildOnBase builds a template that adds the file /built, which contains the template's name, to base.
