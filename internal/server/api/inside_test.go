@@ -206,6 +206,7 @@ func TestViewParticipantTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer term.Close()
 	if _, err := io.WriteString(term, "PS1='at> '; echo hers-$((40+2))\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -214,6 +215,7 @@ func TestViewParticipantTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer look.Close()
 	readUntil(t, look, "hers-42") // earlier output
 	if _, err := io.WriteString(look, "echo his-$((40+3))\n"); err != nil {
 		t.Fatal(err)
