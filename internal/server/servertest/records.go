@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
@@ -46,6 +47,8 @@ type Records struct {
 	documents sync.Map
 	failing   error
 	reads     int
+
+	beforeWorkshopDeletion atomic.Pointer[func()]
 }
 
 // NewRecords returns empty records.

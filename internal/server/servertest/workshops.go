@@ -50,10 +50,19 @@ func (r *Records) UpdateWorkshop(_ context.Context, w types.Workshop, change fun
 	return next, nil
 }
 
+// BeforeWorkshopDeletion makes the next DeleteWorkshop call do first.
+func (r *Records) BeforeWorkshopDeletion(do func()) { r.beforeWorkshopDeletion.Store(&do) }
+
 // DeleteWorkshop implements workshop.Records.
 func (r *Records) DeleteWorkshop(_ context.Context, w types.Workshop) error {
+	if do := r.beforeWorkshopDeletion.Swap(nil); do != nil {
+		(*do)()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if _, there := r.workshops[w.ID]; !there {
+		return errdefs.NotFoundf("workshop %q does not exist", w.Name)
+	}
 	delete(r.workshops, w.ID)
 	return nil
 }

@@ -1,6 +1,7 @@
 package workshop
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -196,7 +197,7 @@ func (ws *Manager) createMachine(ctx context.Context, w *types.Workshop, p *type
 func (ws *Manager) put(ctx context.Context, w *types.Workshop, p *types.Participant) error {
 	return ws.update(ctx, w, func(w *types.Workshop) error {
 		i, err := indexOf(w, p.ID)
-		if err != nil {
+		if err := cmp.Or(err, checkNotOver(w)); err != nil { // a deletion in progress would miss the machine
 			return err
 		}
 		p.Token, p.TokenBy = w.Participants[i].Token, w.Participants[i].TokenBy // the token may have been replaced in the meantime

@@ -67,11 +67,13 @@ type Manager struct {
 	transfers *cluster.Locks
 	// delivering has the machines to which DeliverFiles is writing.
 	delivering sync.Map
+	// deletions has a lock for each workshop that is being deleted.
+	deletions *cluster.Locks
 }
 
 // New returns the workshop manager of a cluster, and reserves quota for the free seats.
 func New(cl *cluster.Cluster, cfg Config) *Manager {
-	ws := &Manager{cluster: cl, cfg: cfg, transfers: cluster.NewLocks()}
+	ws := &Manager{cluster: cl, cfg: cfg, transfers: cluster.NewLocks(), deletions: cluster.NewLocks()}
 	for _, w := range ws.all() {
 		_ = ws.reserve(&w) // the quota may have been lowered
 	}
