@@ -54,14 +54,11 @@ func (s *Manager) Files(ctx context.Context, id types.VolumeID, req *FileRequest
 		}
 		defer release()
 	}
+	send := s.requestFiles
 	if req.Method == http.MethodPut && s.isMeasured(&v) {
-		release, err := s.cluster.Quotas.HoldDisk(v.Project, "", max(1, req.Length))
-		if err != nil {
-			return nil, fmt.Errorf("volume %s: %w", v.Name, err)
-		}
-		defer release()
+		send = s.uploadWithinQuota
 	}
-	resp, err := s.requestFiles(ctx, &v, req)
+	resp, err := send(ctx, &v, req)
 	if err != nil {
 		return nil, fmt.Errorf("volume %s: %w", v.Name, err)
 	}

@@ -33,7 +33,9 @@ type measurement struct {
 	project types.Project
 	// bytes are charged to the project.
 	bytes int64
-	due   time.Time
+	// uploaded is the running total of all uploads.
+	uploaded int64
+	due      time.Time
 }
 
 // isMeasured reports whether a volume counts with the size of its files.
@@ -60,11 +62,11 @@ func (s *Manager) runMeasurements(ctx context.Context) {
 // measure updates a volume's charge if that is due. After a failure, the previous one remains.
 func (s *Manager) measure(ctx context.Context, v *types.Volume) {
 	s.measured.mu.Lock()
-	due := s.measured.byID[v.ID].due
+	before := s.measured.byID[v.ID]
 	s.measured.mu.Unlock()
 	begin := time.Now()
 	agent, err := s.cluster.Agent(v.Node)
-	if begin.Before(due) || err != nil {
+	if begin.Before(before.due) || err != nil {
 		return
 	}
 	call, cancel := context.WithTimeout(ctx, measureTimeout)
@@ -77,10 +79,20 @@ func (s *Manager) measure(ctx context.Context, v *types.Volume) {
 	defer s.measured.mu.Unlock()
 	m := s.measured.byID[v.ID]
 	m.project, m.due = v.Project, time.Now().Add(max(measureEvery, measureShare*time.Since(begin)))
-	if used := max(0, resp.GetUsedBytes()); err == nil {
+	if err == nil {
+		used := max(0, resp.GetUsedBytes()) + max(0, m.uploaded-before.uploaded) // the node may have missed concurrent uploads
 		s.cluster.Quotas.ForceChargeDisk(v.Project, used-m.bytes)
 		m.bytes = used
 	}
+	s.measured.byID[v.ID] = m
+}
+
+// addUpload leaves an upload's bytes, which are already charged, in the quota until the volume's next measurement.
+func (s *Manager) addUpload(v *types.Volume, bytes int64) {
+	s.measured.mu.Lock()
+	defer s.measured.mu.Unlock()
+	m := s.measured.byID[v.ID]
+	m.project, m.bytes, m.uploaded = v.Project, m.bytes+bytes, m.uploaded+bytes
 	s.measured.byID[v.ID] = m
 }
 

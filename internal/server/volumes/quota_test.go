@@ -1,7 +1,9 @@
 package volumes_test
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -53,5 +55,53 @@ func TestVolumeFromBeforeTheQuotaCounts(t *testing.T) {
 		c.Cluster.Quotas.Set("", types.Quota{})
 		servertest.Advance(t, c, time.Minute, c.Node)
 		expect("without a quota", 0)
+	})
+}
+
+// discardingNode reads each request body as a node does, and fails if that fails.
+type discardingNode struct{}
+
+func (discardingNode) RoundTrip(r *http.Request) (*http.Response, error) {
+	if _, err := io.Copy(io.Discard, r.Body); err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: http.StatusCreated, Body: http.NoBody}, nil
+}
+
+func TestUploadsToVolumeFromBeforeTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const measured, free = 1 << 30, 100 << 10
+		c := servertest.NewCluster(t, func(cfg *server.Config) {
+			cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: discardingNode{}}, nil }
+		})
+		old := makeVolume(t, c, volumes.Request{Name: "old"})
+		go c.Volumes.Run(t.Context())
+		c.Cluster.Quotas.Set("", types.Quota{DiskBytes: measured + free})
+		servertest.Advance(t, c, 10*time.Second, c.Node)
+		for _, step := range []struct {
+			name         string
+			size, length int64
+			err          error
+			counted      int64
+		}{
+			{"too large, with an unknown length", free + 1, -1, errdefs.ErrExhausted, 0},
+			{"with a length", free / 2, free / 2, nil, free / 2},
+			{"too large after the previous one", free/2 + 1, free/2 + 1, errdefs.ErrExhausted, free / 2},
+			{"with an unknown length", free / 2, -1, nil, free},
+		} {
+			upload := &volumes.FileRequest{Method: http.MethodPut, Part: "file", Body: bytes.NewReader(make([]byte, step.size)), Length: step.length}
+			resp, err := c.Volumes.Files(t.Context(), old.ID, upload)
+			if err == nil {
+				_ = resp.Body.Close()
+			}
+			_, used := c.Cluster.Quotas.Of("")
+			if !errors.Is(err, step.err) || errors.Is(err, errdefs.ErrUnavailable) || used.DiskBytes != measured+step.counted {
+				t.Errorf("%s: %v, and %d uploaded bytes count; want %v and %d", step.name, err, used.DiskBytes-measured, step.err, step.counted)
+			}
+		}
+		servertest.Advance(t, c, 2*time.Minute, c.Node)
+		if _, used := c.Cluster.Quotas.Of(""); used.DiskBytes != measured {
+			t.Errorf("after the next measurement, %d bytes count; want %d", used.DiskBytes, measured)
+		}
 	})
 }
