@@ -11,7 +11,9 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ulikunitz/xz"
 
@@ -86,4 +88,31 @@ func TestZipDirectoryHasALimit(t *testing.T) {
 	if !errors.Is(err, errdefs.ErrInvalid) || !strings.Contains(err.Error(), "list of files") {
 		t.Errorf("%v; want an error about the list of files", err)
 	}
+}
+
+func TestTwoFilesAreUnpackedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		im, path := New(newCluster(), Config{Dir: dir}), filepath.Join(dir, "packed")
+		if err := os.WriteFile(path, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var started atomic.Int32
+		finish := make(chan struct{})
+		slow := &kind{unpack: func(*os.File, int64) (io.Reader, error) {
+			started.Add(1)
+			<-finish
+			return nil, io.ErrUnexpectedEOF
+		}}
+		for range 3 {
+			go func() { _ = im.extract(t.Context(), slow, path, nil, im.newScratch(t.Context())) }()
+		}
+		synctest.Wait()
+		first := started.Load()
+		close(finish)
+		synctest.Wait()
+		if first != 2 || started.Load() != 3 {
+			t.Errorf("%d files were unpacked at once, and %d in total; want 2 and 3", first, started.Load())
+		}
+	})
 }
