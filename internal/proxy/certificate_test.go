@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -122,6 +123,30 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s does not get %s", client, tt.want)
 		}
 		_ = conn.Close()
+	}
+}
+
+// The cipher suites are those that rustls 0.23 and curl with OpenSSL 3 offer. Go's client cannot send them in this order.
+func TestHTTP1ForRustls(t *testing.T) {
+	rustls := []uint16{0x1302, 0x1301, 0x1303, 0xc02c, 0xc02b, 0xcca9, 0xc030, 0xc02f, 0xcca8, 0x00ff}
+	openSSL := []uint16{0x1302, 0x1303, 0x1301, 0xc02c, 0xc030, 0xcca9, 0xcca8, 0xc02b, 0xc02f, 0xc024}
+	both, host := []string{"h2", "http/1.1"}, "-"+string(testID)+".sbx.test"
+	config := newRules("sbx.test", nil).withHTTP1ForPython(&tls.Config{NextProtos: both})
+	for name, tt := range map[string]struct {
+		hello tls.ClientHelloInfo
+		http2 bool
+	}{
+		"SDK":                      {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both, CipherSuites: rustls}, false},
+		"SDK with a shared host":   {tls.ClientHelloInfo{ServerName: "sandbox.sbx.test", SupportedProtos: both, CipherSuites: rustls}, false},
+		"SDK with an IP address":   {tls.ClientHelloInfo{SupportedProtos: both, CipherSuites: rustls}, false},
+		"client of another port":   {tls.ClientHelloInfo{ServerName: "8000" + host, SupportedProtos: both, CipherSuites: rustls}, true},
+		"client without HTTP/1.1":  {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both[:1], CipherSuites: rustls}, true},
+		"curl":                     {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both, CipherSuites: openSSL}, true},
+		"client with fewer suites": {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both, CipherSuites: rustls[:3]}, true},
+	} {
+		if got, err := config.GetConfigForClient(&tt.hello); err != nil || slices.Contains(got.NextProtos, "h2") != tt.http2 {
+			t.Errorf("%s is offered %q, %v", name, got.NextProtos, err)
+		}
 	}
 }
 
