@@ -15,8 +15,9 @@ import (
 const (
 	// recheckEvery is how long a server's verdict on a holder is used. Revocation must take effect within 5 seconds.
 	recheckEvery = 2 * time.Second
-	// checkTimeout limits the wait for a verdict.
-	checkTimeout = time.Second
+	// checkTimeout limits the wait for a verdict, and unlistedTimeout that for a holder that is rejected without one.
+	checkTimeout    = time.Second
+	unlistedTimeout = 5 * time.Second
 	// maxHolders limits the cached verdicts. At the limit, those of valid holders are evicted first.
 	maxHolders = 1 << 16
 )
@@ -33,10 +34,22 @@ type verdict struct {
 	// asked is when a server was last queried. If it did not respond, unanswered is set and revoked is from an earlier query.
 	asked      time.Time
 	unanswered bool
+	// answered is when a server last responded.
+	answered time.Time
 }
 
+// standing is the proxy's decision about a holder.
+type standing int
+
+const (
+	holderValid standing = iota
+	holderRevoked
+	// holderUnverified means that no server responds, and that the holder is either revoked or newer than the list of valid holders.
+	holderUnverified
+)
+
 // holders rejects and aborts the requests whose tokens belong to a revoked key. While no server responds, it uses the last verdicts and
-// admits unknown holders, so that sandbox traffic survives a server outage.
+// the last list of valid holders, so that sandbox traffic survives a server outage.
 type holders struct {
 	server signatures // may be nil
 	guests *guests
@@ -50,11 +63,13 @@ type holders struct {
 
 // admit rejects a request with a token whose holder has been revoked.
 func (hs *holders) admit(ctx context.Context, t target, of tokenHolders) *failure {
-	switch {
-	case hs.revoked(ctx, of.traffic):
+	switch traffic, access := hs.check(ctx, of.traffic), hs.check(ctx, of.access); {
+	case traffic == holderRevoked:
 		return denied(t, revokedMessage)
-	case hs.revoked(ctx, of.access):
+	case access == holderRevoked:
 		return tokenRevoked(t)
+	case traffic == holderUnverified, access == holderUnverified:
+		return &failure{status: http.StatusServiceUnavailable, cause: causeUnreachable, id: t.id, port: t.port, message: unverifiedMessage}
 	}
 	return nil
 }
@@ -62,33 +77,54 @@ func (hs *holders) admit(ctx context.Context, t target, of tokenHolders) *failur
 const revokedMessage = "The API key or session that fetched this token was revoked, has expired or has lost its permission: " +
 	"connect to the sandbox again with a valid key"
 
+const unverifiedMessage = "The proxy cannot reach a server to verify the API key or session that fetched this token. Try again in a moment."
+
 func tokenRevoked(t target) *failure {
 	return &failure{status: http.StatusUnauthorized, cause: causeDenied, id: t.id, port: t.port, message: revokedMessage}
 }
 
-// revoked reports whether a holder has been revoked. It queries a server if its verdict is stale.
-func (hs *holders) revoked(ctx context.Context, h types.Holder) bool {
+// check returns a holder's standing. It queries a server if its verdict is stale.
+func (hs *holders) check(ctx context.Context, h types.Holder) standing {
 	if h == "" || hs.server == nil {
-		return false
+		return holderValid
 	}
 	hs.mu.Lock()
 	v := hs.verdicts[h]
 	hs.mu.Unlock()
 	if v.unanswered || time.Since(v.asked) < hs.every { // recheck retries an unanswered query, so that requests do not wait for it
-		return v.revoked
+		if s := hs.standingOf(h, v); s != holderUnverified {
+			return s
+		}
 	}
-	return hs.query(context.WithoutCancel(ctx), []types.Holder{h})[h]
+	timeout := checkTimeout
+	if listed, _ := hs.server.Listed(h); !listed {
+		timeout = unlistedTimeout
+	}
+	return hs.standingOf(h, hs.query(context.WithoutCancel(ctx), []types.Holder{h}, timeout)[h])
 }
 
-// query updates the verdicts on some holders, and returns the set of revoked ones.
-func (hs *holders) query(ctx context.Context, all []types.Holder) map[types.Holder]bool {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+// standingOf interprets a verdict. If the last query was not answered, the list of valid holders overrides an older confirmation.
+func (hs *holders) standingOf(h types.Holder, v verdict) standing {
+	if v.revoked {
+		return holderRevoked
+	}
+	if v.unanswered {
+		if listed, at := hs.server.Listed(h); !listed && !v.answered.After(at) {
+			return holderUnverified
+		}
+	}
+	return holderValid
+}
+
+// query updates and returns the verdicts on some holders.
+func (hs *holders) query(ctx context.Context, all []types.Holder, timeout time.Duration) map[types.Holder]verdict {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	asked := time.Now()
 	found, err := hs.server.Revoked(ctx, all)
-	revoked := make(map[types.Holder]bool, len(found))
+	answered, out := time.Now(), make(map[types.Holder]verdict, len(all))
 	for _, h := range found {
-		revoked[h] = true
+		out[h] = verdict{revoked: true}
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -101,11 +137,11 @@ func (hs *holders) query(ctx context.Context, all []types.Holder) map[types.Hold
 			v.asked, v.unanswered = asked, true
 			hs.scheduleLocked()
 		default:
-			v = verdict{revoked: revoked[h], asked: asked}
+			v = verdict{revoked: out[h].revoked, asked: asked, answered: answered}
 		}
-		hs.verdicts[h], revoked[h] = v, v.revoked
+		hs.verdicts[h], out[h] = v, v
 	}
-	return revoked
+	return out
 }
 
 func (hs *holders) evictLocked() {
@@ -150,7 +186,11 @@ func (hs *holders) recheck() {
 	}
 	hs.mu.Unlock()
 	if open && len(due) > 0 {
-		hs.guests.cutHolders(hs.query(context.Background(), slices.Collect(maps.Keys(due))))
+		rejected := make(map[types.Holder]bool)
+		for h, v := range hs.query(context.Background(), slices.Collect(maps.Keys(due)), checkTimeout) {
+			rejected[h] = hs.standingOf(h, v) != holderValid
+		}
+		hs.guests.cutHolders(rejected)
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

@@ -134,3 +134,46 @@ func TestHoldersDuringServerOutage(t *testing.T) {
 		t.Errorf("status %d for the revoked key, %d for another", ada, bob)
 	}
 }
+
+func TestUnlistedHolderDuringServerOutage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		// usedBefore means that a server confirmed the holder before the outage.
+		usedBefore bool
+		// listedIn is the time of the list, relative to the outage.
+		listedIn time.Duration
+		want     int
+	}{
+		"revoked, and never used here":      {false, time.Hour, http.StatusServiceUnavailable},
+		"revoked since its last use":        {true, time.Hour, http.StatusServiceUnavailable},
+		"confirmed after the list was read": {true, -time.Hour, http.StatusOK},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newHolderRig(t)
+			open := func() (int, <-chan struct{}) {
+				return r.open(t, client(t), "/a", append(toGuest("49983"), headerAccess, types.BindToken("access", "ada"))...)
+			}
+			var ended <-chan struct{}
+			if tt.usedBefore {
+				_, ended = open()
+			}
+			r.mu.Lock()
+			r.holdersErr, r.unlisted, r.listedAt = errdefs.Unavailablef("no server"), "ada", time.Now().Add(tt.listedIn)
+			r.mu.Unlock()
+			r.proxy.forwarder.holders.query(t.Context(), []types.Holder{"ada"}, checkTimeout) // the verdict becomes stale
+			if status, _ := open(); status != tt.want {
+				t.Fatalf("status %d, want %d", status, tt.want)
+			}
+			if tt.usedBefore && tt.want != http.StatusOK {
+				select {
+				case <-ended:
+				case <-time.After(time.Minute):
+					t.Fatal("the open request outlives its key")
+				}
+			}
+			r.revoke("", nil)
+			if r.proxy.forwarder.holders.check(t.Context(), "ada") != holderValid {
+				t.Error("the holder is rejected although a server confirms it")
+			}
+		})
+	}
+}

@@ -66,6 +66,9 @@ type signatures interface {
 	SandboxBySignature(ctx context.Context, s types.SignedURL) (types.SandboxID, types.Holder, error)
 	// Revoked returns those of the holders that may no longer use their tokens.
 	Revoked(ctx context.Context, holders []types.Holder) ([]types.Holder, error)
+	// Listed reports whether a holder is in the last list of valid holders, and a time at or before which that list was current. It needs no
+	// server and does not block.
+	Listed(h types.Holder) (listed bool, at time.Time)
 }
 
 // Config configures a Proxy.

@@ -61,6 +61,8 @@ type fakeCluster struct {
 	// signer holds the token of every signature. revoked is the one holder that has been revoked.
 	signer, revoked types.Holder
 	holdersErr      error
+	unlisted        types.Holder
+	listedAt        time.Time
 
 	routeChanged chan struct{} // closed by the next change of a route
 
@@ -164,6 +166,12 @@ func (w *fakeCluster) Revoked(_ context.Context, holders []types.Holder) ([]type
 		return nil, w.holdersErr
 	}
 	return slices.DeleteFunc(slices.Clone(holders), func(h types.Holder) bool { return h != w.revoked }), nil
+}
+
+func (w *fakeCluster) Listed(h types.Holder) (bool, time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return h != w.unlisted, w.listedAt
 }
 
 func (w *fakeCluster) set(id types.SandboxID, r types.Route) {

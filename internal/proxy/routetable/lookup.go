@@ -200,20 +200,3 @@ func (t *Table) SandboxBySignature(ctx context.Context, s types.SignedURL) (type
 	id, err := types.ParseSandboxID(resp.GetId())
 	return id, types.Holder(resp.GetHolder()), err
 }
-
-// Revoked returns those of the holders that may no longer use their tokens. Errors: ErrUnavailable.
-func (t *Table) Revoked(ctx context.Context, holders []types.Holder) ([]types.Holder, error) {
-	req := &proxyv1.CheckHoldersRequest{}
-	for _, h := range holders {
-		req.Holders = append(req.Holders, string(h))
-	}
-	resp, err := t.server.CheckHolders(ctx, req)
-	if err != nil {
-		return nil, fmt.Errorf("check token holders: %w", fromServer(ctx, err))
-	}
-	var revoked []types.Holder
-	for _, h := range resp.GetRevoked() {
-		revoked = append(revoked, types.Holder(h))
-	}
-	return revoked, nil
-}

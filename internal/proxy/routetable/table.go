@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -24,6 +25,7 @@ type server interface {
 	Wake(ctx context.Context, req *proxyv1.WakeRequest) (*proxyv1.WakeResponse, error)
 	Sign(ctx context.Context, req *proxyv1.SignRequest) (*proxyv1.SignResponse, error)
 	CheckHolders(ctx context.Context, req *proxyv1.CheckHoldersRequest) (*proxyv1.CheckHoldersResponse, error)
+	ListHolders(ctx context.Context, req *proxyv1.ListHoldersRequest) (*proxyv1.ListHoldersResponse, error)
 	Report(ctx context.Context, req *proxyv1.ReportRequest) (*proxyv1.ReportResponse, error)
 }
 
@@ -48,7 +50,7 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// LookupsPerSecond limits the server queries for unknown IDs, which any client can invent; 0 means 100.
 	LookupsPerSecond int
-	// CallTimeout is the timeout of each Lookup, Sign and Report; 0 means 5 s.
+	// CallTimeout is the timeout of each Lookup, Sign, ListHolders and Report; 0 means 5 s.
 	CallTimeout time.Duration
 	// ReportEvery is the interval between activity reports; 0 means 2 s. The server may request a shorter one.
 	ReportEvery time.Duration
@@ -89,6 +91,8 @@ type Table struct {
 	log     *slog.Logger
 	metrics *metrics
 	lookups *rate.Limiter
+	// holders is nil until a server has sent the list.
+	holders atomic.Pointer[holderList]
 
 	mu     sync.RWMutex
 	routes map[types.SandboxID]types.Route
@@ -134,6 +138,7 @@ func (t *Table) Run(ctx context.Context, tr traffic) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { t.follow(ctx, tr); return nil })
 	g.Go(func() error { t.report(ctx, tr); return nil })
+	g.Go(func() error { t.followHolders(ctx); return nil })
 	return g.Wait()
 }
 

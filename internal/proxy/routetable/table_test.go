@@ -5,7 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"strings"
+	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -119,14 +120,14 @@ func (s *server) Report(_ context.Context, req *proxyv1.ReportRequest) (*proxyv1
 	return &proxyv1.ReportResponse{AcknowledgedSequence: ack}, err
 }
 
-// flakyLink is a transport that fails calls other than Watch and Report.
+// flakyLink is a transport that fails calls other than those that the table sends in the background.
 type flakyLink struct {
 	http.RoundTripper
 	broken atomic.Int64 // number of calls left to fail
 }
 
 func (l *flakyLink) RoundTrip(r *http.Request) (*http.Response, error) {
-	if strings.HasSuffix(r.URL.Path, "/Watch") || strings.HasSuffix(r.URL.Path, "/Report") || l.broken.Add(-1) < 0 {
+	if slices.Contains([]string{"Watch", "Report", "ListHolders"}, path.Base(r.URL.Path)) || l.broken.Add(-1) < 0 {
 		return l.RoundTripper.RoundTrip(r)
 	}
 	return nil, errors.New("the link broke")

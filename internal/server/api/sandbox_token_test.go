@@ -1,12 +1,21 @@
 package api_test
 
 import (
+	"context"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/proxy/routetable"
+	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -96,4 +105,95 @@ func TestSignedURLOfBoundTokenSurvivesRestart(t *testing.T) {
 	if n := box.accepted(t, c); n != 3 {
 		t.Errorf("%d of 3 credentials are valid", n)
 	}
+}
+
+// proxyLink connects a proxy's table to a server until it is cut. Only ListHolders succeeds.
+type proxyLink struct {
+	proxyv1connect.RouteServiceClient
+	server proxyv1connect.RouteServiceHandler
+	cut    atomic.Bool
+	lists  atomic.Int64 // responses that contained the list
+}
+
+func (l *proxyLink) Do(*http.Request) (*http.Response, error) { return nil, net.ErrClosed }
+
+func (l *proxyLink) ListHolders(ctx context.Context, req *proxyv1.ListHoldersRequest) (*proxyv1.ListHoldersResponse, error) {
+	if l.cut.Load() {
+		return nil, net.ErrClosed
+	}
+	resp, err := l.server.ListHolders(ctx, req)
+	if len(resp.GetKeys()) > 0 {
+		l.lists.Add(1)
+	}
+	return resp, err
+}
+
+type noTraffic struct{}
+
+func (noTraffic) Changed(types.Route)                   {}
+func (noTraffic) NodeDown(types.NodeID)                 {}
+func (noTraffic) Activities(time.Time) []types.Activity { return nil }
+
+func TestDisconnectedProxyKnowsValidHolders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, nil)
+		link := &proxyLink{server: c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake)}
+		link.RouteServiceClient = proxyv1connect.NewRouteServiceClient(link, "http://server")
+		table, err := routetable.New(routetable.Config{Server: link})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = table.Run(t.Context(), noTraffic{}) }()
+
+		admin := &caller{handler: c.Handler(), key: c.Key(t)}
+		owner := admin.with(c.KeyIn(t, "web", types.KeyAdmin))
+		holderOf := func(who *caller) types.Holder {
+			tokens := decode[sandboxTokens](t, who.do("POST", "/sandboxes", closedSandbox, client.ProjectHeader, "web"))
+			_, h, bound := strings.Cut(tokens.EnvdAccessToken, ".")
+			if !bound {
+				t.Fatalf("token %q has no holder", tokens.EnvdAccessToken)
+			}
+			return types.Holder(h)
+		}
+		key := func(body string) (string, types.Holder) {
+			id, who := owner.newKey(t, body)
+			return id, holderOf(who)
+		}
+		user := func(name, role string, project types.Project) *caller {
+			return admin.with(signedIn(t, c, name, role, project))
+		}
+		_, granted := key(`{"name":"a","role":"none","may":["create:sandboxes"]}`)
+		_, expiring := key(`{"name":"b","role":"sandboxes","ttl_seconds":60}`)
+		revokedID, revoked := key(`{"name":"c","role":"sandboxes"}`)
+		grantee := user("gus", "member", "other")
+		admin.do("PUT", "/v1/users/gus/grants/create:sandboxes", "", client.ProjectHeader, "web")
+		valid := []types.Holder{holderOf(admin), holderOf(owner), granted, holderOf(user("ada", "member", "web")), holderOf(user("al", "admin", "")), holderOf(grantee)}
+		invalid := []types.Holder{revoked, holderOf(user("bob", "member", "web")), holderOf(user("eve", "member", "web"))}
+		expect := func(when string, want bool, all ...types.Holder) {
+			t.Helper()
+			for _, h := range all {
+				if listed, _ := table.Listed(h); listed != want {
+					t.Errorf("%s: %s is listed: %t", when, h, listed)
+				}
+			}
+		}
+		<-time.After(5 * time.Second)
+		expect("at first", true, slices.Concat(valid, invalid)...)
+
+		owner.ok(t, "DELETE", "/v1/keys/"+revokedID, "")
+		admin.ok(t, "DELETE", "/v1/users/bob", "")
+		owner.ok(t, "PUT", "/v1/users/eve/role", `{"role":"viewer"}`)
+		<-time.After(5 * time.Second)
+		expect("5 seconds after the revocations", false, invalid...)
+		lists := link.lists.Load()
+		<-time.After(5 * time.Second)
+		if again := link.lists.Load() - lists; again > 0 {
+			t.Errorf("the server sent an unchanged list %d times", again)
+		}
+		link.cut.Store(true)
+		expect("before its expiry", true, expiring)
+		<-time.After(time.Minute)
+		expect("without a server", true, valid...)
+		expect("without a server", false, append(invalid, expiring, "", "a")...)
+	})
 }

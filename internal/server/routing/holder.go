@@ -2,16 +2,24 @@ package routing
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/iam/holders"
 )
 
 // holderChecker knows which keys may use sandboxes.
 type holderChecker interface {
 	Valid(h types.Holder) bool
+	// List returns all valid holders, in a stable order.
+	List(ctx context.Context) []holders.OfKey
 	// OfSandboxes returns a function that lists the valid holders of a project's sandboxes.
 	OfSandboxes(ctx context.Context) func(types.Project) []types.Holder
 }
@@ -35,8 +43,30 @@ func (rt *Router) TokensFor(box types.Sandbox, h types.Holder) Tokens {
 }
 
 // Revoked returns those of the holders that may no longer use their tokens. It never fails.
-func (rt *Router) Revoked(_ context.Context, holders []types.Holder) ([]types.Holder, error) {
-	return slices.DeleteFunc(slices.Clone(holders), rt.holders.Valid), nil
+func (rt *Router) Revoked(_ context.Context, all []types.Holder) ([]types.Holder, error) {
+	return slices.DeleteFunc(slices.Clone(all), rt.holders.Valid), nil
+}
+
+// Listed reports whether a holder is valid now.
+func (rt *Router) Listed(h types.Holder) (listed bool, at time.Time) {
+	at = time.Now()
+	return rt.holders.Valid(h), at
+}
+
+// listHolders returns the valid holders, or only their digest if it equals known.
+func (rt *Router) listHolders(ctx context.Context, known []byte) *proxyv1.ListHoldersResponse {
+	all, digest := rt.holders.List(ctx), sha256.New()
+	for _, of := range all {
+		_, _ = fmt.Fprintln(digest, of.KeyID, of.ExpiresAt.Unix(), of.All, of.Scopes) // a hash never fails
+	}
+	resp := &proxyv1.ListHoldersResponse{Digest: digest.Sum(nil)}
+	if slices.Equal(resp.GetDigest(), known) {
+		return resp
+	}
+	for _, of := range all {
+		resp.Keys = append(resp.Keys, &proxyv1.KeyHolders{KeyId: of.KeyID, ExpiresAt: wire.TimeToWire(of.ExpiresAt), All: of.All, Scopes: of.Scopes})
+	}
+	return resp
 }
 
 // maxIssued limits the holders that are remembered for one sandbox.

@@ -114,6 +114,14 @@ func (s *routeService) CheckHolders(ctx context.Context, req *proxyv1.CheckHolde
 	return &proxyv1.CheckHoldersResponse{Revoked: revoked}, nil
 }
 
+// ListHolders returns the valid token holders.
+func (s *routeService) ListHolders(ctx context.Context, req *proxyv1.ListHoldersRequest) (*proxyv1.ListHoldersResponse, error) {
+	if _, err := s.proxy(ctx); err != nil {
+		return nil, err
+	}
+	return s.router.listHolders(ctx, req.GetDigest()), nil
+}
+
 // Report records a proxy's activity and status.
 func (s *routeService) Report(ctx context.Context, req *proxyv1.ReportRequest) (*proxyv1.ReportResponse, error) {
 	proxy, err := s.proxy(ctx)

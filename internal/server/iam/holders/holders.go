@@ -4,8 +4,10 @@ package holders
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
@@ -30,7 +32,11 @@ func Of(keyID string, box *types.Sandbox, mayUse func(resource string) bool) typ
 }
 
 func holder(keyID string, p types.Project, act rbac.Action) types.Holder {
-	return types.Holder(act.Verb + "." + act.Resource + "." + p.String() + "." + keyID)
+	return types.Holder(scope(p, act) + "." + keyID)
+}
+
+func scope(p types.Project, act rbac.Action) string {
+	return act.Verb + "." + act.Resource + "." + p.String()
 }
 
 // Checker checks holders against the current keys and users. It is safe for concurrent use.
@@ -52,8 +58,12 @@ func (c *Checker) Valid(h types.Holder) bool {
 	if err != nil {
 		return false
 	}
-	p := types.ParseProject(parts[2])
-	return c.allows(&key, p, rbac.Action{Verb: parts[0], Resource: parts[1]}) || c.allows(&key, p, rbac.Action{Verb: "use", Resource: parts[1]})
+	return c.holds(&key, types.ParseProject(parts[2]), rbac.Action{Verb: parts[0], Resource: parts[1]})
+}
+
+// holds reports whether a key may use the tokens that depend on an action.
+func (c *Checker) holds(key *apikeys.Key, p types.Project, act rbac.Action) bool {
+	return c.allows(key, p, act) || c.allows(key, p, rbac.Action{Verb: "use", Resource: act.Resource})
 }
 
 // allows reports whether both a key and its user may perform an action in a project.
@@ -75,11 +85,7 @@ func (c *Checker) allows(key *apikeys.Key, p types.Project, act rbac.Action) boo
 // OfSandboxes returns a function that lists the valid holders of a project's sandbox tokens, newest key first. The function caches its
 // results, and is not safe for concurrent use.
 func (c *Checker) OfSandboxes(ctx context.Context) func(types.Project) []types.Holder {
-	keys := c.keys.ValidKeysOf(types.UserRef{})
-	all, _ := c.users.List(types.InCluster(ctx)) // fails only where no users are stored
-	for i := range all {
-		keys = append(keys, c.keys.ValidKeysOf(types.UserRef{ID: all[i].ID, Name: all[i].Name})...)
-	}
+	keys := c.validKeys(ctx)
 	slices.SortFunc(keys, func(a, b apikeys.Key) int { return b.CreatedAt.Compare(a.CreatedAt) })
 	known := make(map[types.Project][]types.Holder)
 	return func(p types.Project) []types.Holder {
@@ -98,4 +104,65 @@ func (c *Checker) OfSandboxes(ctx context.Context) func(types.Project) []types.H
 		known[p] = found
 		return found
 	}
+}
+
+// validKeys returns all keys and sessions that have not expired.
+func (c *Checker) validKeys(ctx context.Context) []apikeys.Key {
+	keys := c.keys.ValidKeysOf(types.UserRef{})
+	all, _ := c.users.List(types.InCluster(ctx)) // fails only where no users are stored
+	for i := range all {
+		keys = append(keys, c.keys.ValidKeysOf(types.UserRef{ID: all[i].ID, Name: all[i].Name})...)
+	}
+	return keys
+}
+
+// OfKey describes the valid holders of one key or session. Each has the form SCOPE.KEY_ID.
+type OfKey struct {
+	KeyID string
+	// ExpiresAt is zero if the key never expires.
+	ExpiresAt time.Time
+	// All means that every scope is valid. Otherwise Scopes lists them in ascending order.
+	All    bool
+	Scopes []string
+}
+
+// anyProject is not a valid project name, so only a key that is valid in all projects is valid in it.
+const anyProject types.Project = "*"
+
+// List returns all holders that Valid accepts, sorted by key ID.
+func (c *Checker) List(ctx context.Context) []OfKey {
+	var out []OfKey
+	keys := c.validKeys(ctx)
+	for i := range keys {
+		of := OfKey{KeyID: keys[i].ID, ExpiresAt: keys[i].ExpiresAt, All: c.allows(&keys[i], anyProject, rbac.Action{Verb: "use", Resource: "sandboxes"})}
+		if !of.All {
+			of.Scopes = c.scopes(&keys[i])
+		}
+		if of.All || len(of.Scopes) > 0 {
+			out = append(out, of)
+		}
+	}
+	slices.SortFunc(out, func(a, b OfKey) int { return strings.Compare(a.KeyID, b.KeyID) })
+	return out
+}
+
+// scopes returns the valid scopes of a key that is limited to some projects.
+func (c *Checker) scopes(key *apikeys.Key) []string {
+	projects := []types.Project{key.Project}
+	if key.Session {
+		u, _ := c.users.Find(key.User) // a removed user has no projects
+		projects = slices.AppendSeq(slices.Collect(maps.Keys(u.Projects)), maps.Keys(u.Grants))
+	}
+	var out []string
+	for _, p := range projects {
+		for _, act := range []rbac.Action{
+			{Verb: "use", Resource: "sandboxes"}, {Verb: "create", Resource: "sandboxes"}, {Verb: "use", Resource: "vms"}, {Verb: "create", Resource: "vms"},
+		} {
+			if c.holds(key, p, act) {
+				out = append(out, scope(p, act))
+			}
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
 }

@@ -842,6 +842,175 @@ func (x *CheckHoldersResponse) GetRevoked() []string {
 	return nil
 }
 
+type ListHoldersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The digest of the list that the caller has; empty for none.
+	Digest        []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHoldersRequest) Reset() {
+	*x = ListHoldersRequest{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHoldersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHoldersRequest) ProtoMessage() {}
+
+func (x *ListHoldersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHoldersRequest.ProtoReflect.Descriptor instead.
+func (*ListHoldersRequest) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListHoldersRequest) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+type ListHoldersResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Digest []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// Omitted if the digest equals the caller's.
+	Keys          []*KeyHolders `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHoldersResponse) Reset() {
+	*x = ListHoldersResponse{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHoldersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHoldersResponse) ProtoMessage() {}
+
+func (x *ListHoldersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHoldersResponse.ProtoReflect.Descriptor instead.
+func (*ListHoldersResponse) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListHoldersResponse) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *ListHoldersResponse) GetKeys() []*KeyHolders {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+// KeyHolders are the valid holders of one API key or session. A holder has the form SCOPE.KEY_ID, and a key ID contains no dot.
+type KeyHolders struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	KeyId string                 `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// Unset if the key never expires.
+	ExpiresAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	// Every scope is valid.
+	All           bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	Scopes        []string `protobuf:"bytes,4,rep,name=scopes,proto3" json:"scopes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyHolders) Reset() {
+	*x = KeyHolders{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyHolders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyHolders) ProtoMessage() {}
+
+func (x *KeyHolders) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyHolders.ProtoReflect.Descriptor instead.
+func (*KeyHolders) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *KeyHolders) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *KeyHolders) GetExpiresAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpiresAt
+	}
+	return nil
+}
+
+func (x *KeyHolders) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *KeyHolders) GetScopes() []string {
+	if x != nil {
+		return x.Scopes
+	}
+	return nil
+}
+
 type Activity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -855,7 +1024,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +1036,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +1049,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Activity) GetId() string {
@@ -923,7 +1092,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1104,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1117,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReportRequest) GetSequence() int64 {
@@ -1014,7 +1183,7 @@ type Proxy struct {
 
 func (x *Proxy) Reset() {
 	*x = Proxy{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1195,7 @@ func (x *Proxy) String() string {
 func (*Proxy) ProtoMessage() {}
 
 func (x *Proxy) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1208,7 @@ func (x *Proxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proxy.ProtoReflect.Descriptor instead.
 func (*Proxy) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{14}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Proxy) GetVersion() string {
@@ -1109,7 +1278,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1290,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1303,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{15}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportResponse) GetAcknowledgedSequence() int64 {
@@ -1221,7 +1390,19 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\x13CheckHoldersRequest\x12\x18\n" +
 	"\aholders\x18\x01 \x03(\tR\aholders\"0\n" +
 	"\x14CheckHoldersResponse\x12\x18\n" +
-	"\arevoked\x18\x01 \x03(\tR\arevoked\"^\n" +
+	"\arevoked\x18\x01 \x03(\tR\arevoked\",\n" +
+	"\x12ListHoldersRequest\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\fR\x06digest\"W\n" +
+	"\x13ListHoldersResponse\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\fR\x06digest\x12(\n" +
+	"\x04keys\x18\x02 \x03(\v2\x14.proxy.v1.KeyHoldersR\x04keys\"\x88\x01\n" +
+	"\n" +
+	"KeyHolders\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x129\n" +
+	"\n" +
+	"expires_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x16\n" +
+	"\x06scopes\x18\x04 \x03(\tR\x06scopes\"^\n" +
 	"\bActivity\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12.\n" +
@@ -1247,13 +1428,14 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\x05R\x06rights\"x\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\x81\x03\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\xcd\x03\n" +
 	"\fRouteService\x12:\n" +
 	"\x05Watch\x12\x16.proxy.v1.WatchRequest\x1a\x17.proxy.v1.WatchResponse0\x01\x12;\n" +
 	"\x06Lookup\x12\x17.proxy.v1.LookupRequest\x1a\x18.proxy.v1.LookupResponse\x125\n" +
 	"\x04Wake\x12\x15.proxy.v1.WakeRequest\x1a\x16.proxy.v1.WakeResponse\x125\n" +
 	"\x04Sign\x12\x15.proxy.v1.SignRequest\x1a\x16.proxy.v1.SignResponse\x12M\n" +
-	"\fCheckHolders\x12\x1d.proxy.v1.CheckHoldersRequest\x1a\x1e.proxy.v1.CheckHoldersResponse\x12;\n" +
+	"\fCheckHolders\x12\x1d.proxy.v1.CheckHoldersRequest\x1a\x1e.proxy.v1.CheckHoldersResponse\x12J\n" +
+	"\vListHolders\x12\x1c.proxy.v1.ListHoldersRequest\x1a\x1d.proxy.v1.ListHoldersResponse\x12;\n" +
 	"\x06Report\x12\x17.proxy.v1.ReportRequest\x1a\x18.proxy.v1.ReportResponseBDZBgithub.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1;proxyv1b\x06proto3"
 
 var (
@@ -1268,7 +1450,7 @@ func file_proxy_v1_proxy_proto_rawDescGZIP() []byte {
 	return file_proxy_v1_proxy_proto_rawDescData
 }
 
-var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_proxy_v1_proxy_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
 	(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
@@ -1282,46 +1464,53 @@ var file_proxy_v1_proxy_proto_goTypes = []any{
 	(*SignResponse)(nil),          // 9: proxy.v1.SignResponse
 	(*CheckHoldersRequest)(nil),   // 10: proxy.v1.CheckHoldersRequest
 	(*CheckHoldersResponse)(nil),  // 11: proxy.v1.CheckHoldersResponse
-	(*Activity)(nil),              // 12: proxy.v1.Activity
-	(*ReportRequest)(nil),         // 13: proxy.v1.ReportRequest
-	(*Proxy)(nil),                 // 14: proxy.v1.Proxy
-	(*ReportResponse)(nil),        // 15: proxy.v1.ReportResponse
-	(v1.State)(0),                 // 16: agent.v1.State
-	(*v1.Ports)(nil),              // 17: agent.v1.Ports
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*ListHoldersRequest)(nil),    // 12: proxy.v1.ListHoldersRequest
+	(*ListHoldersResponse)(nil),   // 13: proxy.v1.ListHoldersResponse
+	(*KeyHolders)(nil),            // 14: proxy.v1.KeyHolders
+	(*Activity)(nil),              // 15: proxy.v1.Activity
+	(*ReportRequest)(nil),         // 16: proxy.v1.ReportRequest
+	(*Proxy)(nil),                 // 17: proxy.v1.Proxy
+	(*ReportResponse)(nil),        // 18: proxy.v1.ReportResponse
+	(v1.State)(0),                 // 19: agent.v1.State
+	(*v1.Ports)(nil),              // 20: agent.v1.Ports
+	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
 }
 var file_proxy_v1_proxy_proto_depIdxs = []int32{
 	2,  // 0: proxy.v1.WatchResponse.routes:type_name -> proxy.v1.Route
 	3,  // 1: proxy.v1.WatchResponse.nodes:type_name -> proxy.v1.Node
-	16, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
-	17, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
+	19, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
+	20, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
 	2,  // 4: proxy.v1.LookupResponse.route:type_name -> proxy.v1.Route
 	3,  // 5: proxy.v1.LookupResponse.node:type_name -> proxy.v1.Node
 	2,  // 6: proxy.v1.WakeResponse.route:type_name -> proxy.v1.Route
-	18, // 7: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
-	12, // 8: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
-	14, // 9: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
-	18, // 10: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
-	18, // 11: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
-	19, // 12: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
-	0,  // 13: proxy.v1.RouteService.Watch:input_type -> proxy.v1.WatchRequest
-	4,  // 14: proxy.v1.RouteService.Lookup:input_type -> proxy.v1.LookupRequest
-	6,  // 15: proxy.v1.RouteService.Wake:input_type -> proxy.v1.WakeRequest
-	8,  // 16: proxy.v1.RouteService.Sign:input_type -> proxy.v1.SignRequest
-	10, // 17: proxy.v1.RouteService.CheckHolders:input_type -> proxy.v1.CheckHoldersRequest
-	13, // 18: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
-	1,  // 19: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
-	5,  // 20: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
-	7,  // 21: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
-	9,  // 22: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
-	11, // 23: proxy.v1.RouteService.CheckHolders:output_type -> proxy.v1.CheckHoldersResponse
-	15, // 24: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
-	19, // [19:25] is the sub-list for method output_type
-	13, // [13:19] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	14, // 7: proxy.v1.ListHoldersResponse.keys:type_name -> proxy.v1.KeyHolders
+	21, // 8: proxy.v1.KeyHolders.expires_at:type_name -> google.protobuf.Timestamp
+	21, // 9: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
+	15, // 10: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
+	17, // 11: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
+	21, // 12: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
+	21, // 13: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
+	22, // 14: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
+	0,  // 15: proxy.v1.RouteService.Watch:input_type -> proxy.v1.WatchRequest
+	4,  // 16: proxy.v1.RouteService.Lookup:input_type -> proxy.v1.LookupRequest
+	6,  // 17: proxy.v1.RouteService.Wake:input_type -> proxy.v1.WakeRequest
+	8,  // 18: proxy.v1.RouteService.Sign:input_type -> proxy.v1.SignRequest
+	10, // 19: proxy.v1.RouteService.CheckHolders:input_type -> proxy.v1.CheckHoldersRequest
+	12, // 20: proxy.v1.RouteService.ListHolders:input_type -> proxy.v1.ListHoldersRequest
+	16, // 21: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
+	1,  // 22: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
+	5,  // 23: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
+	7,  // 24: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
+	9,  // 25: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
+	11, // 26: proxy.v1.RouteService.CheckHolders:output_type -> proxy.v1.CheckHoldersResponse
+	13, // 27: proxy.v1.RouteService.ListHolders:output_type -> proxy.v1.ListHoldersResponse
+	18, // 28: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
+	22, // [22:29] is the sub-list for method output_type
+	15, // [15:22] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_proxy_v1_proxy_proto_init() }
@@ -1335,7 +1524,7 @@ func file_proxy_v1_proxy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_proxy_v1_proxy_proto_rawDesc), len(file_proxy_v1_proxy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

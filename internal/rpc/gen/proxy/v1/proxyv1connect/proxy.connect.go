@@ -45,6 +45,9 @@ const (
 	// RouteServiceCheckHoldersProcedure is the fully-qualified name of the RouteService's CheckHolders
 	// RPC.
 	RouteServiceCheckHoldersProcedure = "/proxy.v1.RouteService/CheckHolders"
+	// RouteServiceListHoldersProcedure is the fully-qualified name of the RouteService's ListHolders
+	// RPC.
+	RouteServiceListHoldersProcedure = "/proxy.v1.RouteService/ListHolders"
 	// RouteServiceReportProcedure is the fully-qualified name of the RouteService's Report RPC.
 	RouteServiceReportProcedure = "/proxy.v1.RouteService/Report"
 )
@@ -63,6 +66,8 @@ type RouteServiceClient interface {
 	Sign(context.Context, *v1.SignRequest) (*v1.SignResponse, error)
 	// CheckHolders reports which holders of bound tokens may no longer use them.
 	CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error)
+	// ListHolders returns all valid holders. A proxy falls back to its last list while CheckHolders fails.
+	ListHolders(context.Context, *v1.ListHoldersRequest) (*v1.ListHoldersResponse, error)
 	// Report sends the sandbox activity since the last acknowledged report. It is also the proxy's heartbeat.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
 }
@@ -108,6 +113,12 @@ func NewRouteServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(routeServiceMethods.ByName("CheckHolders")),
 			connect.WithClientOptions(opts...),
 		),
+		listHolders: connect.NewClient[v1.ListHoldersRequest, v1.ListHoldersResponse](
+			httpClient,
+			baseURL+RouteServiceListHoldersProcedure,
+			connect.WithSchema(routeServiceMethods.ByName("ListHolders")),
+			connect.WithClientOptions(opts...),
+		),
 		report: connect.NewClient[v1.ReportRequest, v1.ReportResponse](
 			httpClient,
 			baseURL+RouteServiceReportProcedure,
@@ -124,6 +135,7 @@ type routeServiceClient struct {
 	wake         *connect.Client[v1.WakeRequest, v1.WakeResponse]
 	sign         *connect.Client[v1.SignRequest, v1.SignResponse]
 	checkHolders *connect.Client[v1.CheckHoldersRequest, v1.CheckHoldersResponse]
+	listHolders  *connect.Client[v1.ListHoldersRequest, v1.ListHoldersResponse]
 	report       *connect.Client[v1.ReportRequest, v1.ReportResponse]
 }
 
@@ -168,6 +180,15 @@ func (c *routeServiceClient) CheckHolders(ctx context.Context, req *v1.CheckHold
 	return nil, err
 }
 
+// ListHolders calls proxy.v1.RouteService.ListHolders.
+func (c *routeServiceClient) ListHolders(ctx context.Context, req *v1.ListHoldersRequest) (*v1.ListHoldersResponse, error) {
+	response, err := c.listHolders.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // Report calls proxy.v1.RouteService.Report.
 func (c *routeServiceClient) Report(ctx context.Context, req *v1.ReportRequest) (*v1.ReportResponse, error) {
 	response, err := c.report.CallUnary(ctx, connect.NewRequest(req))
@@ -191,6 +212,8 @@ type RouteServiceHandler interface {
 	Sign(context.Context, *v1.SignRequest) (*v1.SignResponse, error)
 	// CheckHolders reports which holders of bound tokens may no longer use them.
 	CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error)
+	// ListHolders returns all valid holders. A proxy falls back to its last list while CheckHolders fails.
+	ListHolders(context.Context, *v1.ListHoldersRequest) (*v1.ListHoldersResponse, error)
 	// Report sends the sandbox activity since the last acknowledged report. It is also the proxy's heartbeat.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
 }
@@ -232,6 +255,12 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(routeServiceMethods.ByName("CheckHolders")),
 		connect.WithHandlerOptions(opts...),
 	)
+	routeServiceListHoldersHandler := connect.NewUnaryHandlerSimple(
+		RouteServiceListHoldersProcedure,
+		svc.ListHolders,
+		connect.WithSchema(routeServiceMethods.ByName("ListHolders")),
+		connect.WithHandlerOptions(opts...),
+	)
 	routeServiceReportHandler := connect.NewUnaryHandlerSimple(
 		RouteServiceReportProcedure,
 		svc.Report,
@@ -250,6 +279,8 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 			routeServiceSignHandler.ServeHTTP(w, r)
 		case RouteServiceCheckHoldersProcedure:
 			routeServiceCheckHoldersHandler.ServeHTTP(w, r)
+		case RouteServiceListHoldersProcedure:
+			routeServiceListHoldersHandler.ServeHTTP(w, r)
 		case RouteServiceReportProcedure:
 			routeServiceReportHandler.ServeHTTP(w, r)
 		default:
@@ -279,6 +310,10 @@ func (UnimplementedRouteServiceHandler) Sign(context.Context, *v1.SignRequest) (
 
 func (UnimplementedRouteServiceHandler) CheckHolders(context.Context, *v1.CheckHoldersRequest) (*v1.CheckHoldersResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.CheckHolders is not implemented"))
+}
+
+func (UnimplementedRouteServiceHandler) ListHolders(context.Context, *v1.ListHoldersRequest) (*v1.ListHoldersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.ListHolders is not implemented"))
 }
 
 func (UnimplementedRouteServiceHandler) Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error) {
