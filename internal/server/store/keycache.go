@@ -12,6 +12,8 @@ type keyCache struct {
 	mu     sync.RWMutex
 	byHash map[string]Record[Key]
 	hashes map[string]string // by id
+	// byUser has the hashes of each user's keys.
+	byUser map[types.UserRef]map[string]struct{}
 	// gone has the revision of each local deletion that the watch has not delivered yet, so that an older put cannot restore the key.
 	gone map[string]int64
 	// ended has the keys that were revoked since the server started, by hash, to explain why they are rejected.
@@ -28,7 +30,10 @@ type EndedKey struct {
 const maxEnded = 10_000
 
 func newKeyCache() *keyCache {
-	return &keyCache{byHash: map[string]Record[Key]{}, hashes: map[string]string{}, gone: map[string]int64{}, ended: map[string]EndedKey{}}
+	return &keyCache{
+		byHash: map[string]Record[Key]{}, hashes: map[string]string{}, byUser: map[types.UserRef]map[string]struct{}{},
+		gone: map[string]int64{}, ended: map[string]EndedKey{},
+	}
 }
 
 func (c *keyCache) watcher() Watcher[Key] {
@@ -53,10 +58,8 @@ func (c *keyCache) lookupUser(u types.UserRef) []Key {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	var out []Key
-	for _, r := range c.byHash {
-		if r.Value.User == u {
-			out = append(out, r.Value)
-		}
+	for hash := range c.byUser[u] {
+		out = append(out, c.byHash[hash].Value)
 	}
 	return out
 }
@@ -143,11 +146,19 @@ func (c *keyCache) apply(r Record[Key]) {
 	}
 	c.byHash[r.Value.Hash] = r
 	c.hashes[r.Name] = r.Value.Hash
+	if c.byUser[r.Value.User] == nil {
+		c.byUser[r.Value.User] = make(map[string]struct{})
+	}
+	c.byUser[r.Value.User][r.Value.Hash] = struct{}{}
 }
 
 // drop removes a key. It requires mu.
 func (c *keyCache) drop(id string) {
 	if hash, ok := c.hashes[id]; ok {
+		user := c.byHash[hash].Value.User
+		if delete(c.byUser[user], hash); len(c.byUser[user]) == 0 {
+			delete(c.byUser, user)
+		}
 		delete(c.byHash, hash)
 		delete(c.hashes, id)
 	}
