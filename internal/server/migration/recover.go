@@ -80,6 +80,11 @@ func (mg *Migrator) recoverSandbox(ctx context.Context, r types.Replica, to type
 		return nil // another operation holds the lock; the next round sees its result
 	}
 	defer release()
+	return mg.recoverLocked(ctx, r, to)
+}
+
+// recoverLocked is recoverSandbox for a caller that holds the sandbox's lock.
+func (mg *Migrator) recoverLocked(ctx context.Context, r types.Replica, to types.NodeID) error {
 	if mg.cluster.Records.KillPending(r.ID) {
 		return nil
 	}
@@ -199,8 +204,8 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 	return nil
 }
 
-// RecoverAll recovers the paused sandboxes of a node on other nodes. It returns an error for each one that has a replica but cannot be
-// recovered now.
+// RecoverAll recovers the paused sandboxes of a node on other nodes, and completes the recoveries from it that have started. It returns an
+// error for each sandbox that has a replica but cannot be recovered now.
 func (mg *Migrator) RecoverAll(ctx context.Context, node types.NodeID) error {
 	view, err := mg.copyView(ctx, time.Now())
 	if err != nil {
@@ -214,26 +219,34 @@ func (mg *Migrator) RecoverAll(ctx context.Context, node types.NodeID) error {
 	view.skip = func(string) bool { return false }
 	var errs []error
 	for _, r := range view.records {
-		if r.Home == node {
-			errs = append(errs, mg.recoverFrom(ctx, &plan, r))
+		if box, _ := mg.cluster.Index.Get(r.ID); r.Home == node || box.NodeID == node { // the index names the old node until a recovery has finished
+			errs = append(errs, mg.recoverFrom(ctx, &plan, node, r.ID))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (mg *Migrator) recoverFrom(ctx context.Context, plan *copyPlan, r types.Replica) error {
-	to := plan.newHome(r)
-	if to == nil {
-		return errdefs.Unavailablef("sandbox %s has replicas, but no node can recover it", r.ID)
-	}
-	if err := mg.recoverSandbox(ctx, r, to.id); err != nil {
+// recoverFrom waits for the replication job that may be working on a sandbox, and does what remains of its recovery.
+func (mg *Migrator) recoverFrom(ctx context.Context, plan *copyPlan, node types.NodeID, id types.SandboxID) error {
+	release, err := mg.cluster.Locks.Acquire(ctx, id)
+	if err != nil {
 		return err
 	}
-	if now, ok := mg.cluster.Records.Replica(r.ID); ok && now.Home == r.Home {
-		return errdefs.Unavailablef("sandbox %s is in use; retry later", r.ID)
+	defer release()
+	switch r, ok := mg.cluster.Records.Replica(id); {
+	case !ok, mg.cluster.Records.KillPending(id), r.Home != node && !r.Returning:
+		return nil
+	case r.Home != node:
+		err = mg.restoreReplica(ctx, r)
+	default:
+		to := plan.newHome(r)
+		if to == nil {
+			return errdefs.Unavailablef("sandbox %s has replicas, but no node can recover it", id)
+		}
+		err = mg.recoverLocked(ctx, r, to.id)
 	}
-	if p, ok := mg.cluster.Records.Placement(r.ID); ok && mg.cluster.Nodes.IsReady(r.Home) {
-		mg.forgetCopy(ctx, r.ID, r.Home, p.Generation)
+	if p, ok := mg.cluster.Records.Placement(id); ok && err == nil && mg.cluster.Nodes.IsReady(node) {
+		mg.forgetCopy(ctx, id, node, p.Generation)
 	}
-	return nil
+	return err
 }
