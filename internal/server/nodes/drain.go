@@ -50,7 +50,7 @@ func (ns *Manager) DrainNode(ctx context.Context, idOrName string, req DrainRequ
 		return cluster.Node{}, err
 	}
 	now := time.Now().UTC()
-	settings, err := ns.settings.UpdateNodeSettings(ctx, n.ID, func(s *types.NodeSettings) error {
+	_, err = ns.updateSettings(ctx, n.ID, func(s *types.NodeSettings) error {
 		cordon := true
 		(&NodeChange{Cordoned: &cordon, Reason: req.Reason}).cordon(s, now)
 		s.Drain = &types.NodeDrain{StartedAt: now, MaxParallel: req.MaxParallel, Force: req.Force}
@@ -62,7 +62,6 @@ func (ns *Manager) DrainNode(ctx context.Context, idOrName string, req DrainRequ
 	if err != nil {
 		return cluster.Node{}, fmt.Errorf("drain node %s: %w", n.Name, err)
 	}
-	ns.cluster.Nodes.SetSettings(n.ID, settings)
 	ns.drains.kick()
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "node is being drained", cluster.NodeAttr(n.ID), slog.Duration("timeout", req.Timeout), slog.Bool("force", req.Force))
 	ns.cluster.Emit(ctx, cluster.Event{Type: "node_draining", NodeID: n.ID, Message: fmt.Sprintf("node %s is being drained", n.Name)})

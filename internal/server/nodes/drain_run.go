@@ -105,8 +105,9 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		}
 	}
 	_ = g.Wait() // failures are in the progress
-	waiting := append(ns.evacuateBuilds(ctx, node), ns.volumes.Drain(ctx, node, func(what string) {
+	waiting := append(ns.evacuateBuilds(ctx, node), ns.volumes.Drain(ctx, node, func(what string) bool {
 		ns.drains.change(node, func(g *drainState) { g.waiting = []string{what} })
+		return ns.stillDraining(node, d.StartedAt)
 	})...)
 	if len(waiting) > 0 && d.Force && (late || d.Deadline.IsZero()) {
 		ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "drained node has data that no other node has", cluster.NodeAttr(node), slog.Any("what", waiting))
@@ -150,14 +151,17 @@ func (g *drainState) stuckReason(left []types.SandboxID, alone bool) string {
 	return first + "; the drain continues when another node can accept it, or use --force to kill the remaining sandboxes"
 }
 
-// drainOne moves one sandbox. If that fails in a forced drain, it may kill the sandbox.
+// drainOne moves one sandbox. If that fails in a forced drain, it may kill the sandbox. It does neither once the drain is canceled.
 func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.SandboxID, d types.NodeDrain, late bool) {
+	if !ns.stillDraining(node, d.StartedAt) {
+		return
+	}
 	_, err := ns.migration.Move(ctx, id)
 	if err == nil {
 		ns.drains.change(node, func(g *drainState) { g.moved++; g.left--; delete(g.failed, id) })
 		return
 	}
-	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) {
+	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) || !ns.stillDraining(node, d.StartedAt) {
 		return
 	}
 	if d.Force && (late || d.Deadline.IsZero() && isPermanent(err)) {
@@ -238,7 +242,7 @@ func (ns *Manager) evacuateBuild(ctx context.Context, node types.NodeID, t types
 // endDrain records the end of a drain. reason is empty if it succeeded.
 func (ns *Manager) endDrain(ctx context.Context, node types.NodeID, started time.Time, reason string) {
 	now := time.Now().UTC()
-	settings, err := ns.settings.UpdateNodeSettings(ctx, node, func(s *types.NodeSettings) error {
+	_, err := ns.updateSettings(ctx, node, func(s *types.NodeSettings) error {
 		if s.Drain.Active() && s.Drain.StartedAt.Equal(started) {
 			d := *s.Drain
 			d.DoneAt, d.Error = now, reason
@@ -250,7 +254,6 @@ func (ns *Manager) endDrain(ctx context.Context, node types.NodeID, started time
 		ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "drain result not recorded", cluster.NodeAttr(node), cluster.ErrAttr(err))
 		return
 	}
-	ns.cluster.Nodes.SetSettings(node, settings)
 	e := cluster.Event{Type: "node_drained", NodeID: node, Message: fmt.Sprintf("node %s is drained", ns.cluster.Nodes.NameOf(node))}
 	if reason != "" {
 		e.Type, e.Message = "node_drain_failed", fmt.Sprintf("node %s could not be drained: %s", ns.cluster.Nodes.NameOf(node), reason)

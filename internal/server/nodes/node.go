@@ -77,16 +77,29 @@ func (ns *Manager) UpdateNode(ctx context.Context, idOrName string, change NodeC
 		return cluster.Node{}, err
 	}
 	now := time.Now().UTC()
-	settings, err := ns.settings.UpdateNodeSettings(ctx, n.ID, func(s *types.NodeSettings) error { return change.apply(s, now) })
+	settings, err := ns.updateSettings(ctx, n.ID, func(s *types.NodeSettings) error { return change.apply(s, now) })
 	if err != nil {
 		return cluster.Node{}, fmt.Errorf("change node %s: %w", n.Name, err)
 	}
-	ns.cluster.Nodes.SetSettings(n.ID, settings)
 	for _, e := range change.events(n, settings) {
 		ns.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "node settings changed", cluster.NodeAttr(n.ID), slog.String("what", e.Type), slog.String("to", e.Message))
 		ns.cluster.Emit(ctx, e)
 	}
 	return ns.GetNode(ctx, string(n.ID))
+}
+
+// updateSettings changes a node's settings in the store and then in the node table. The lock keeps both in the same order.
+func (ns *Manager) updateSettings(ctx context.Context, id types.NodeID, change func(*types.NodeSettings) error) (types.NodeSettings, error) {
+	release, err := ns.updating.Acquire(ctx, types.SandboxID(id))
+	if err != nil {
+		return types.NodeSettings{}, errdefs.Unavailablef("timed out waiting for another change of the node")
+	}
+	defer release()
+	settings, err := ns.settings.UpdateNodeSettings(ctx, id, change)
+	if err == nil {
+		ns.cluster.Nodes.SetSettings(id, settings)
+	}
+	return settings, err
 }
 
 func (h *NodeChange) check() error {

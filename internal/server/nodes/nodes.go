@@ -63,6 +63,8 @@ type Manager struct {
 	format   format
 	// registering is held for reading during a registration.
 	registering sync.RWMutex
+	// updating has a lock for each node whose settings are being written.
+	updating *cluster.Locks
 }
 
 // New returns a node manager. It activates the stored scheduling policy, if there is one.
@@ -71,6 +73,7 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
 		egressCA: cfg.EgressCA,
+		updating: cluster.NewLocks(),
 		format:   format{records: cfg.Formats},
 	}
 	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadFormat(ctx))

@@ -36,6 +36,8 @@ type reports struct {
 	mu   sync.Mutex
 	wake chan struct{}
 	all  []report
+	// applying has a lock for each volume whose report is being applied.
+	applying *cluster.Locks
 }
 
 type report struct {
@@ -96,10 +98,16 @@ func (s *Manager) Run(ctx context.Context) {
 // RecordBackup records a node's report of a volume's backup. If the volume now belongs to another node, the reporting node is told to set its
 // files aside. If the node has an outdated generation, it is sent the current one.
 func (s *Manager) RecordBackup(ctx context.Context, node types.NodeID, c *nodev1.VolumeCopy) error {
+	release, err := s.reports.applying.Acquire(ctx, types.SandboxID(c.GetVolumeId()))
+	if err != nil {
+		return err
+	}
+	defer release()
+	if s.isLocked(types.VolumeID(c.GetVolumeId())) { // the volume's node may be changing
+		return nil
+	}
 	v, ok := s.cfg.Records.VolumeOf(types.VolumeID(c.GetVolumeId()))
 	switch {
-	case s.isLocked(types.VolumeID(c.GetVolumeId())): // the volume's node may be changing
-		return nil
 	case !ok || v.Removing:
 		return nil
 	case s.cluster.Restoring.Load() && (v.Node != node || c.GetGeneration() > v.Generation): // Reconcile corrects the record
@@ -112,7 +120,7 @@ func (s *Manager) RecordBackup(ctx context.Context, node types.NodeID, c *nodev1
 	case c.GetGeneration() < v.Generation:
 		return s.put(ctx, node, &v, true)
 	}
-	_, err := s.cfg.Records.UpdateVolume(ctx, v, func(v *types.Volume) error {
+	_, err = s.cfg.Records.UpdateVolume(ctx, v, func(v *types.Volume) error {
 		if v.Node == node && v.Generation == c.GetGeneration() {
 			if v.CopyError = c.GetError(); c.GetTime() != nil {
 				v.CopiedAt = wire.TimeFromWire(c.GetTime())
@@ -121,6 +129,17 @@ func (s *Manager) RecordBackup(ctx context.Context, node types.NodeID, c *nodev1
 		return nil
 	})
 	return err
+}
+
+// awaitReport waits for the backup report that is being applied to a volume. Its command could otherwise reach the volume's next node
+// after the files. The caller holds the exclusive lock, so later reports are ignored.
+func (s *Manager) awaitReport(ctx context.Context, v *types.Volume) error {
+	release, err := s.reports.applying.Acquire(ctx, types.SandboxID(v.ID))
+	if err != nil {
+		return errdefs.Unavailablef("timed out waiting for a backup report of volume %s", v.Name)
+	}
+	release()
+	return nil
 }
 
 // isLocked reports whether a request holds the exclusive lock on a volume.
@@ -181,6 +200,9 @@ func (s *Manager) claimLost(v *types.Volume) (release func(), err error) {
 
 // recover restores the volume under a new generation, which invalidates anything that an interrupted attempt left behind.
 func (s *Manager) recover(ctx context.Context, v *types.Volume) error {
+	if err := s.awaitReport(ctx, v); err != nil {
+		return err
+	}
 	next, err := s.cfg.Records.UpdateVolume(ctx, *v, func(v *types.Volume) error { v.Generation++; return nil })
 	if err != nil {
 		return err

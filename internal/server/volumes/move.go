@@ -48,6 +48,9 @@ func (s *Manager) Move(ctx context.Context, ref string, to types.NodeID) (Volume
 		return Volume{}, err
 	}
 	defer release()
+	if err := s.awaitReport(ctx, &v); err != nil {
+		return Volume{}, err
+	}
 	d := s.cluster.Nodes.PlaceAmong(scheduler.Request{Key: string(v.ID)}, time.Now(), func(n types.Node) bool { return n.ID != v.Node && (to == "" || n.ID == to) })
 	if len(d.Candidates) == 0 {
 		return Volume{}, fmt.Errorf("move volume %s: %w", v.Name, cluster.PlacementError(d))
@@ -191,9 +194,9 @@ func (c *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Drain moves the volumes off a draining node, one at a time, and reports progress through a callback. It returns a message for each volume
-// that it could not move.
-func (s *Manager) Drain(ctx context.Context, node types.NodeID, tell func(string)) (left []string) {
+// Drain moves the volumes off a draining node, one at a time. It calls proceed before each move, and stops if that returns false. It
+// returns a message for each volume that it could not move.
+func (s *Manager) Drain(ctx context.Context, node types.NodeID, proceed func(what string) bool) (left []string) {
 	if s.cfg.Records == nil {
 		return nil
 	}
@@ -202,7 +205,12 @@ func (s *Manager) Drain(ctx context.Context, node types.NodeID, tell func(string
 		if v.Node != node || !v.NodeLocal() || ctx.Err() != nil {
 			continue
 		}
-		tell("moving volume " + v.Name)
+		if now, _ := s.cfg.Records.VolumeOf(v.ID); now.Node != node { // a request has moved or removed it during the earlier moves
+			continue
+		}
+		if !proceed("moving volume " + v.Name) {
+			break
+		}
 		if _, err := s.Move(ctx, string(v.ID), ""); err != nil {
 			left = append(left, fmt.Sprintf("volume %s not moved: %v", v.Name, err))
 		}
