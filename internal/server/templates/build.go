@@ -169,7 +169,7 @@ func (c *Manager) announce(ctx context.Context, name Name, b types.Build) (types
 		ID: types.NewTemplateID(), Kind: types.TemplateBuilt, Project: types.ScopeOf(ctx).Project(), Names: []string{name.Key()}, Builds: []types.Build{b},
 		CreatedAt: b.CreatedAt, UpdatedAt: b.CreatedAt,
 	}
-	defer c.cache.invalidate()
+	defer c.cache.beginWrite()()
 	if err := c.Records.CreateTemplate(ctx, t); errors.Is(err, errdefs.ErrConflict) {
 		return types.Template{}, errRace
 	} else if err != nil {

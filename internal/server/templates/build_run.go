@@ -68,7 +68,7 @@ func (bd *builder) sweepAnnounced(ctx context.Context, now time.Time) {
 	for _, t := range all {
 		for _, b := range t.Builds {
 			if b.State == types.BuildWaiting && now.Sub(b.CreatedAt) > announceDeadline {
-				bd.abandonBuild(ctx, t.ID, b.ID, fmt.Errorf("the build was not started within %v of its creation", announceDeadline))
+				bd.failBuild(ctx, t.ID, b.ID, fmt.Errorf("the build was not started within %v of its creation", announceDeadline), types.BuildWaiting)
 			}
 		}
 	}
@@ -134,11 +134,21 @@ func (bd *builder) anyReady() bool {
 
 // abandonBuild records a failure that the server detected itself.
 func (bd *builder) abandonBuild(ctx context.Context, id types.TemplateID, build string, cause error) {
+	bd.Builds.end(build)
+	bd.failBuild(ctx, id, build, cause, types.BuildWaiting, types.BuildBuilding)
+}
+
+// failBuild records a build as failed if it is in one of the given states.
+func (bd *builder) failBuild(ctx context.Context, id types.TemplateID, build string, cause error, states ...string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bd.cluster.Limits.CallDeadline)
 	defer cancel()
-	bd.Builds.end(build)
 	end := Build{ID: build, State: types.BuildFailed, Error: cause.Error()}
-	t, err := bd.changeTemplate(ctx, id, func(t *types.Template) error { return recordEnd(t, end, time.Now().UTC()) })
+	t, err := bd.changeTemplate(ctx, id, func(t *types.Template) error {
+		if b, _ := t.Build(build); !slices.Contains(states, b.State) {
+			return errDone
+		}
+		return recordEnd(t, end, time.Now().UTC())
+	})
 	switch {
 	case errors.Is(err, errDone), errors.Is(err, errdefs.ErrNotFound): // a push has no record either
 	case err != nil:

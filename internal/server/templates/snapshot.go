@@ -92,7 +92,7 @@ func (c *Manager) putSnapshot(ctx context.Context, name Name, b types.Build) (ty
 		}
 		t.Names = []string{name.Key()}
 	}
-	defer c.cache.invalidate()
+	defer c.cache.beginWrite()()
 	err := c.Records.CreateTemplate(ctx, t)
 	if errors.Is(err, errdefs.ErrConflict) {
 		return types.Template{}, errRace

@@ -38,6 +38,8 @@ type cache struct {
 	entries map[cacheKey]cacheEntry
 	// changes counts invalidations, so that a read that started before one is not cached after it.
 	changes uint64
+	// writes counts the changes in flight. The store can show their result to other requests before they return.
+	writes int
 }
 
 // cacheKey is a name or ID with its scope, because a name can resolve differently in each project.
@@ -62,7 +64,7 @@ func (g *cache) get(name cacheKey, now time.Time) (t types.Template, changes uin
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	k, ok := g.entries[name]
-	return k.template, g.changes, ok && now.Sub(k.at) < cacheTTL
+	return k.template, g.changes, ok && g.writes == 0 && now.Sub(k.at) < cacheTTL
 }
 
 func (g *cache) put(name cacheKey, t types.Template, changes uint64, now time.Time) {
@@ -77,7 +79,20 @@ func (g *cache) put(name cacheKey, t types.Template, changes uint64, now time.Ti
 	g.entries[name] = cacheEntry{template: t, at: now}
 }
 
-// invalidate empties the cache. It is called after each change of a template.
+// beginWrite bypasses the cache during a change of a template. done empties it.
+func (g *cache) beginWrite() (done func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.writes++
+	return func() {
+		g.invalidate()
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.writes--
+	}
+}
+
+// invalidate empties the cache.
 func (g *cache) invalidate() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

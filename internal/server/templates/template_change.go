@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -55,6 +56,7 @@ func (ts *templates) changeTemplate(
 	ctx context.Context, id types.TemplateID, change func(*types.Template) error,
 ) (types.Template, error) {
 	var dropped []types.Build
+	written := ts.cache.beginWrite()
 	t, err := ts.Records.UpdateTemplate(ctx, id, func(t *types.Template) error {
 		if err := checkOwner(ctx, t); err != nil {
 			return err
@@ -66,7 +68,7 @@ func (ts *templates) changeTemplate(
 		dropped = trimBuilds(t, before)
 		return nil
 	})
-	ts.cache.invalidate()
+	written()
 	if err == nil {
 		ts.freeBuilds(ctx, id, dropped)
 	}
@@ -94,29 +96,58 @@ func trimBuilds(t *types.Template, before []types.Build) []types.Build {
 }
 
 // freeBuilds removes from the nodes what only these deleted builds used. It is best effort: nodes also collect data that no template or
-// sandbox uses.
+// sandbox uses. Images stay until the template's running builds have ended, because a build can produce the same image.
 func (ts *templates) freeBuilds(ctx context.Context, id types.TemplateID, builds []types.Build) {
-	if !slices.ContainsFunc(builds, func(b types.Build) bool { return b.ImageDigest != "" || b.Checkpoint != "" }) {
-		return
+	ts.unfreed.mu.Lock()
+	for _, b := range builds {
+		if b.ImageDigest != "" && !slices.Contains(ts.unfreed.images[id], b.ImageDigest) {
+			ts.unfreed.images[id] = append(ts.unfreed.images[id], b.ImageDigest)
+		}
 	}
-	all, err := ts.Records.Templates(ctx)
-	if err != nil {
-		ts.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "builds not freed", slog.String("template_id", string(id)), cluster.ErrAttr(err))
-		return
-	}
+	ts.unfreed.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ts.cluster.Limits.CallDeadline)
 	defer cancel()
-	var freed []string
 	for _, b := range builds {
 		if b.Checkpoint != "" {
 			ts.freeCheckpoint(ctx, b.ID)
 		}
-		if b.ImageDigest == "" || slices.Contains(freed, b.ImageDigest) || usesImage(all, b.ImageDigest) {
-			continue
-		}
-		freed = append(freed, b.ImageDigest)
-		ts.freeImage(ctx, id, b.ImageDigest)
 	}
+	unused, err := ts.takeUnused(ctx, id)
+	if err != nil {
+		ts.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "builds not freed", slog.String("template_id", string(id)), cluster.ErrAttr(err))
+	}
+	for _, digest := range unused {
+		ts.freeImage(ctx, id, digest)
+	}
+}
+
+// unfreed has the images of each template's deleted builds, until they are removed from the nodes.
+type unfreed struct {
+	mu     sync.Mutex
+	images map[types.TemplateID][]string
+}
+
+// takeUnused returns the unfreed images of a template that no build uses, or none while the template has a running build.
+func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]string, error) {
+	ts.unfreed.mu.Lock()
+	digests := slices.Clone(ts.unfreed.images[id])
+	ts.unfreed.mu.Unlock()
+	if len(digests) == 0 {
+		return nil, nil
+	}
+	all, err := ts.Records.Templates(ctx)
+	if err != nil || slices.ContainsFunc(all, func(t types.Template) bool {
+		return t.ID == id && slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildBuilding })
+	}) {
+		return nil, err
+	}
+	ts.unfreed.mu.Lock()
+	defer ts.unfreed.mu.Unlock()
+	ts.unfreed.images[id] = slices.DeleteFunc(ts.unfreed.images[id], func(digest string) bool { return slices.Contains(digests, digest) })
+	if len(ts.unfreed.images[id]) == 0 {
+		delete(ts.unfreed.images, id)
+	}
+	return slices.DeleteFunc(digests, func(digest string) bool { return usesImage(all, digest) }), nil
 }
 
 func usesImage(all []types.Template, digest string) bool {

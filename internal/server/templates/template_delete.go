@@ -35,8 +35,9 @@ func (c *Manager) DeleteTemplate(ctx context.Context, ref string) error {
 	if isDefault(&t) {
 		return errdefs.Conflictf("template %q is the default template and cannot be deleted; rebuild it instead", DefaultTemplate)
 	}
+	written := c.cache.beginWrite()
 	t, err = c.Records.DeleteTemplate(ctx, t.ID)
-	c.cache.invalidate()
+	written()
 	if err != nil {
 		return fmt.Errorf("delete template %q: %w", ref, err)
 	}

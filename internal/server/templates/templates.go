@@ -33,12 +33,13 @@ type templates struct {
 	Records TemplateRecords
 	metered *meteredRecords // the same value as Records
 	cache   *cache
+	unfreed unfreed
 }
 
 // New returns the template manager of a cluster. uploadDir stores the uploads for builds and is created on first use.
 func New(cl *cluster.Cluster, records TemplateRecords, uploadDir string, uploadSecret []byte) *Manager {
 	metered := &meteredRecords{TemplateRecords: records, cluster: cl, projects: make(map[types.Project]*usage)}
-	ts := &templates{cluster: cl, Records: metered, metered: metered, cache: newCache()}
+	ts := &templates{cluster: cl, Records: metered, metered: metered, cache: newCache(), unfreed: unfreed{images: make(map[types.TemplateID][]string)}}
 	limits := upload.Limits{FileBytes: cl.Limits.MaxUpload, OwnerBytes: cl.Limits.MaxUploads, OwnerFiles: maxUploadFiles, KeepFree: cl.Limits.ReservedDisk}
 	uploads := &Uploads{cl: cl, files: upload.New(uploadDir, limits), secret: uploadSecret}
 	c := &Manager{
