@@ -208,6 +208,7 @@ func (vs *Manager) dropCopy(node types.NodeID, id types.VMID) {
 // reconcile publishes a VM's reported state, emits an event if the state changed, and repairs a record that a server crash left incomplete.
 func (vs *Manager) reconcile(ctx context.Context, before *node, f *nodeVM) {
 	rec, known := vs.cfg.Records.VMOf(f.vm.ID)
+	latest := vs.lastKnown(&f.vm).vm // a resize can overtake a poll; it changes the record last
 	switch {
 	case vs.isCreating(f.vm.ID):
 		return
@@ -219,9 +220,9 @@ func (vs *Manager) reconcile(ctx context.Context, before *node, f *nodeVM) {
 		return
 	case rec.Node != "" && rec.Node != f.vm.Node:
 		return // a copy from a move: see settleAll
-	case !rec.Removing && (rec.Node == "" || rec.Node == f.vm.Node && rec.Size() != f.vm.Size()): // the server stopped before it recorded a create or a resize
+	case !rec.Removing && (rec.Node == "" || rec.Node == f.vm.Node && rec.Size() != latest.Size()): // the server stopped before it recorded a create or a resize
 		mended, err := vs.cfg.Records.UpdateVM(ctx, rec, func(v *types.VM) error {
-			v.Node, v.CPUs, v.MemoryBytes, v.DiskBytes = cmp.Or(v.Node, f.vm.Node), f.vm.CPUs, f.vm.MemoryBytes, f.vm.DiskBytes
+			v.Node, v.CPUs, v.MemoryBytes, v.DiskBytes = cmp.Or(v.Node, f.vm.Node), latest.CPUs, latest.MemoryBytes, latest.DiskBytes
 			return nil
 		})
 		if err != nil {

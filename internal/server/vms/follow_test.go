@@ -110,3 +110,62 @@ func TestPollAndCommandResponsesOutOfOrder(t *testing.T) {
 		check("after an old command response", 1, 0)
 	})
 }
+
+// memoryRecords stores VMs in memory.
+type memoryRecords struct {
+	noRecords
+	all map[types.VMID]types.VM
+}
+
+func (r memoryRecords) VMOf(id types.VMID) (types.VM, bool) {
+	v, ok := r.all[id]
+	return v, ok
+}
+
+func (r memoryRecords) UpdateVM(_ context.Context, v types.VM, change func(*types.VM) error) (types.VM, error) {
+	v = r.all[v.ID]
+	err := change(&v)
+	r.all[v.ID] = v
+	return v, err
+}
+
+// onEvent is a history that calls do for each event.
+type onEvent struct {
+	cluster.History
+	do func(cluster.Event)
+}
+
+func (h *onEvent) Append(_ context.Context, events []cluster.Event) error {
+	h.do(events[0])
+	return nil
+}
+
+// TestResizeDuringPoll resizes a VM while the server is processing another VM of an earlier poll.
+func TestResizeDuringPoll(t *testing.T) {
+	history, records := &onEvent{}, memoryRecords{all: map[types.VMID]types.VM{}}
+	c, err := cluster.New(t.Context(), cluster.Config{Log: slog.New(slog.DiscardHandler), History: history})
+	if err != nil {
+		t.Fatal(err)
+	}
+	vs := New(c, nil, Config{Records: records})
+	vm := func(id types.VMID, s types.VMState, cpus int32) *vmv1.Machine {
+		return &vmv1.Machine{Id: string(id), Cpus: cpus, Status: &vmv1.Status{State: string(s)}}
+	}
+	other := map[string]types.VMID{"vm1": "vm2", "vm2": "vm1"}
+	for _, id := range other {
+		records.all[id] = types.VM{ID: id, Node: "aaaaaa", CPUs: 1}
+	}
+	var resized types.VMID
+	history.do = func(e cluster.Event) {
+		if resized == "" {
+			resized = other[e.Fields["vm_id"]]
+			vs.applyResponse(t.Context(), "aaaaaa", vm(resized, types.VMStopped, 4))
+		}
+	}
+	for _, s := range []types.VMState{types.VMRunning, types.VMStopped} {
+		vs.applyPoll(t.Context(), "aaaaaa", &vmv1.FollowResponse{Machines: []*vmv1.Machine{vm("vm1", s, 1), vm("vm2", s, 1)}})
+	}
+	if got := records.all[resized].CPUs; got != 4 {
+		t.Errorf("the record has %d CPUs, want 4", got)
+	}
+}

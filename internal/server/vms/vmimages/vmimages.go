@@ -357,12 +357,14 @@ func (im *Manager) List(ctx context.Context) []Image {
 		return out
 	}
 	scope := types.ScopeOf(ctx)
+	imports := im.imports.list(scope) // first, because an import stores the record before it ends
 	for _, i := range im.cfg.Records.DiskImages() {
 		if scope.Sees(i.Project) {
 			out = append(out, Image{DiskImage: i, State: Ready})
+			imports = slices.DeleteFunc(imports, func(j Image) bool { return j.Project == i.Project && j.Name == i.Name })
 		}
 	}
-	return append(out, im.imports.list(scope)...)
+	return append(out, imports...)
 }
 
 // newest returns the latest image of a family, or false if the family is empty.
@@ -407,10 +409,11 @@ func (im *Manager) GetReady(ctx context.Context, name string) (types.DiskImage, 
 func (im *Manager) Get(ctx context.Context, name string) (Image, error) {
 	if im.cfg.Records != nil {
 		p := types.ScopeOf(ctx).Project()
+		j, importing := im.imports.get(p.NameKey(name)) // first, as in List
 		if i, ok := im.cfg.Records.DiskImageNamed(p, name); ok {
 			return Image{DiskImage: i, State: Ready}, nil
 		}
-		if j, ok := im.imports.get(p.NameKey(name)); ok {
+		if importing {
 			return j, nil
 		}
 	}
@@ -432,10 +435,13 @@ func (im *Manager) SoleNames(ctx context.Context, name string) []string {
 
 // Delete deletes an image or cancels its import. VMs created from it are not affected. Errors: ErrNotFound.
 func (im *Manager) Delete(ctx context.Context, name string) error {
-	if im.imports.stop(types.ScopeOf(ctx).Project().NameKey(name)) {
+	stopped := im.imports.stop(types.ScopeOf(ctx).Project().NameKey(name))
+	im.mu.Lock() // the import may be storing the record
+	i, err := im.GetReady(ctx, name)
+	im.mu.Unlock()
+	if err != nil && stopped {
 		return nil
 	}
-	i, err := im.GetReady(ctx, name)
 	if err != nil {
 		return err
 	}
