@@ -57,9 +57,7 @@ func (a *Agent) RemoveTemplate(ctx context.Context, req *agentv1.RemoveTemplateR
 	if !removed {
 		return &agentv1.RemoveTemplateResponse{}, nil
 	}
-	if !a.artifacts.imageUsed(digest) {
-		a.artifacts.freeImage(ctx, digest)
-	}
+	a.artifacts.freeImage(ctx, digest)
 	a.wakeReconciler()
 	return &agentv1.RemoveTemplateResponse{}, nil
 }
@@ -91,13 +89,16 @@ func (ar *artifacts) usedImages(yield func(digest string) bool) {
 	}
 }
 
-// freeImage deletes an unused image. The reconcile loop retries failures.
+// freeImage deletes an image unless it is in use. The reconcile loop retries failures.
 func (ar *artifacts) freeImage(ctx context.Context, digest string) {
 	done, ok := ar.held.Exclude(digest) // a fetch must not adopt the image while it is being deleted
 	if !ok {
 		return
 	}
 	defer done()
+	if ar.imageUsed(digest) { // only now can no new user appear
+		return
+	}
 	ar.mu.Lock()
 	g := ar.garbage[digest]
 	mine := g != nil && !g.busy

@@ -142,8 +142,8 @@ func (a *Agent) reconcileSandbox(ctx context.Context, in *instance, kind reconci
 	case r.State.Ended():
 		return nil
 	case kind == reconcile.ActionExpire:
-		if r.EndAt.IsZero() || r.EndAt.After(now()) {
-			return nil // extended in the meantime
+		if r.State != types.StateRunning || r.EndAt.IsZero() || r.EndAt.After(now()) {
+			return nil // paused, moved or extended in the meantime
 		}
 		return a.guests.stop(ctx, in, timedOut(expiryReason(&r)))
 	case kind == reconcile.ActionPause:
