@@ -167,13 +167,14 @@ func (ms *Manager) runRotation(ctx context.Context) {
 	}
 }
 
-// advance moves the rotation to its next stage and renews the server's certificate. The last stage revokes all join tokens, because they
+// advance moves the rotation to its next stage and renews the server's certificate. The last stage revokes earlier join tokens, because they
 // pin the old CA.
 func (ms *Manager) advance(ctx context.Context, from types.CAStage) error {
 	stage, err := ms.admission.authority.Advance(ctx, from)
 	if err != nil {
 		return err
 	}
+	advancedAt := time.Now()
 	text := map[types.CAStage]string{
 		types.CASpreading: "the new CA is being distributed; members trust both the old and the new CA",
 		types.CARenewing:  "members are renewing their certificates with the new CA; the old CA is trusted until all have renewed",
@@ -186,7 +187,7 @@ func (ms *Manager) advance(ctx context.Context, from types.CAStage) error {
 	}
 	tokens, err := ms.ListTokens(ctx)
 	for _, t := range tokens {
-		if t.State == TokenValid && err == nil {
+		if t.State == TokenValid && t.CreatedAt.Before(advancedAt) && err == nil {
 			err = ms.RevokeToken(ctx, t.ID)
 		}
 	}
