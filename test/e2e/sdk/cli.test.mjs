@@ -42,7 +42,7 @@ sandboxTest('the cloister CLI works with a sandbox from the SDK', async (s) => {
   assert.match((await cloister('template', 'ls')).stdout, /base/)
   assert.match((await cloister('node', 'ls')).stdout, /gvisor/)
   assert.match((await cloister('sandbox', 'logs', s.sandboxId)).stdout, /./)
-  assert.match((await cloister('events')).stdout, new RegExp(s.sandboxId))
+  assert.match((await cloister('events', '--sandbox', s.sandboxId)).stdout, new RegExp(s.sandboxId))
   const key = JSON.parse((await cloister('key', 'create', 'for a test', '-o', 'json')).stdout)
   assert.match(key.key, /^e2b_[0-9a-f]{40}$/)
   assert.ok(!(await cloister('key', 'ls')).stdout.includes(key.key))

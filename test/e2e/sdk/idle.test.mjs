@@ -23,11 +23,12 @@ test('activity keeps a sandbox running; an idle one is paused', async () => {
     const s = await Sandbox.connect(id, { timeoutMs: 3000 })
     const begun = Date.now()
     await s.commands.run('sleep 8') // an open stream without traffic
+    const lastUse = Date.now()
     assert.equal((await info(id)).state, 'running')
     assert.ok(new Date((await info(id)).endAt).getTime() - begun > 9000, 'its end has moved')
     await eventually(async () => (await info(id)).state === 'paused', 'the pause')
     const after = Date.now() - begun - 8000
-    assert.ok(after > 2800 && after < 9000, `paused ${after} ms after its last use`)
+    assert.ok(after > 2800 && Date.now() - lastUse < 9000, `paused ${after} ms after its last use`)
     assert.equal((await info(id)).reason, 'idle for 3s')
     assert.equal((await s.commands.run('echo back')).stdout, 'back\n')
   } finally {
@@ -39,12 +40,12 @@ test('CPU activity keeps a sandbox running', async () => {
   const id = await idle(3)
   try {
     const s = await Sandbox.connect(id, { timeoutMs: 3000 })
+    const begun = Date.now()
     const busy = await s.commands.run('timeout 20 sh -c "while :; do :; done"', { background: true, timeoutMs: 0 })
     await busy.disconnect()
-    const begun = Date.now()
-    await eventually(async () => (await info(id)).state === 'paused', 'the pause', 60_000)
+    await eventually(async () => (await info(id)).state === 'paused', 'the pause')
     const after = Date.now() - begun
-    assert.ok(after > 19_000, `paused after ${after} ms, while it computed for 20 s`)
+    assert.ok(after > 20_000, `paused after ${after} ms, while it computed for 20 s`)
   } finally {
     await Sandbox.kill(id)
   }

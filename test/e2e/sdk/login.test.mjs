@@ -57,7 +57,7 @@ test('e2b auth login prompts for name and password, and auth configure selects a
 
       await writeFile(join(home, 'xdg-open'), '#!/bin/sh\nprintf %s "$1" > "$HOME/opened.new" && mv "$HOME/opened.new" "$HOME/opened"\n', { mode: 0o755 })
       const login = e2bAt(home, ['auth', 'login'])
-      const address = await eventually(() => readFile(join(home, 'opened'), 'utf8').catch(() => ''), 'the page', 60_000)
+      const address = await eventually(() => readFile(join(home, 'opened'), 'utf8').catch(() => ''), 'the page')
       await fill(page, address, { username: name, password }, /Signed in/)
       assert.match(await login, new RegExp(`Logged in as .*${name}.* ${first}`))
 

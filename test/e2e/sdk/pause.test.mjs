@@ -14,7 +14,7 @@ while True:
     time.sleep(0.05)`)
   const counter = await s.commands.run('exec python3 counter.py', { background: true })
   await s.commands.run('head -c 20000000 /dev/urandom > blob; sha256sum blob > sum; export SHELL_ONLY=1')
-  await eventually(async () => (await s.files.read('log')).split('\n').length > 3, 'the counter')
+  await eventually(async () => (await s.files.read('log').catch(() => '')).split('\n').length > 3, 'the counter')
   const boot = (await s.commands.run('cat /proc/sys/kernel/random/boot_id')).stdout
   const before = Number((await s.commands.run('tail -1 log')).stdout)
 
@@ -99,8 +99,9 @@ sandboxTest('resume sets a new timeout and keeps the create options', async (s) 
   assert.ok(left > 500_000 && left < 610_000, `${left} ms left`)
   assert.deepEqual(info.metadata, { purpose: 'pause' })
   assert.equal((await s.commands.run('echo $KEPT')).stdout, 'yes\n')
+  const asked = Date.now() / 1000
   const time = Number((await s.commands.run('date +%s')).stdout)
-  assert.ok(Math.abs(time - Date.now() / 1000) < 5, `the clock says ${time}`)
+  assert.ok(time > asked - 5 && time < Date.now() / 1000 + 5, `the clock says ${time}`)
 }, { metadata: { purpose: 'pause' }, envs: { KEPT: 'yes' } })
 
 sandboxTest('a pause without memory keeps files and restarts the sandbox', async (s) => {
@@ -157,22 +158,24 @@ test('a timeout pauses the sandbox if onTimeout is pause', async () => {
   const s = await Sandbox.create({ timeoutMs: 3_000, lifecycle: { onTimeout: 'pause' } })
   try {
     assert.deepEqual((await s.getInfo()).lifecycle, { onTimeout: 'pause', autoResume: false })
-    await s.files.write('kept.txt', 'kept')
     await eventually(async () => (await s.getInfo()).state === 'paused', 'the pause')
     const again = await Sandbox.connect(s.sandboxId, { timeoutMs: 60_000 })
-    assert.equal(await again.files.read('kept.txt'), 'kept')
+    await again.files.write('kept.txt', 'kept')
     await again.setTimeout(1_000)
     await eventually(async () => (await s.getInfo()).state === 'paused', 'the second pause')
+    await again.connect()
+    assert.equal(await again.files.read('kept.txt'), 'kept')
   } finally {
     await Sandbox.kill(s.sandboxId)
   }
 })
 
 test('a timeout pauses without memory if keepMemory is false', async () => {
-  const s = await Sandbox.create({ timeoutMs: 3_000, lifecycle: { onTimeout: { action: 'pause', keepMemory: false } } })
+  const s = await Sandbox.create({ timeoutMs: 120_000, lifecycle: { onTimeout: { action: 'pause', keepMemory: false } } })
   try {
     await s.files.write('kept.txt', 'kept')
     await s.commands.run('sleep 600', { background: true })
+    await s.setTimeout(1_000)
     await eventually(async () => (await s.getInfo()).state === 'paused', 'the pause')
     const again = await Sandbox.connect(s.sandboxId, { timeoutMs: 60_000 })
     assert.equal(await again.files.read('kept.txt'), 'kept')

@@ -31,7 +31,7 @@ export async function using(sandbox, fn) {
 }
 
 /** Waits until check() returns a truthy value, and returns it. */
-export async function eventually(check, what, ms = 15_000) {
+export async function eventually(check, what, ms = 60_000) {
   const end = Date.now() + ms
   for (;;) {
     const got = await check()

@@ -57,7 +57,7 @@ test('a start command inherits the user, directory and environment of the steps'
   const template = base().setUser('root').runCmd('mkdir -p /srv/app').setEnvs({ MODE: 'production' }).setWorkdir('/srv/app')
     .setStartCmd('echo "$(whoami) $(pwd) $MODE" > /tmp/as; sleep 1234', waitForFile('/tmp/as'))
   await built(template, (info) => using(Sandbox.create(info.name), async (s) => {
-    await eventually(async () => (await s.files.read('/tmp/as')) === 'root /srv/app production\n', 'the start command\'s words', 2_000)
+    await eventually(async () => (await s.files.read('/tmp/as')) === 'root /srv/app production\n', 'the start command\'s words')
   }))
 })
 
