@@ -134,9 +134,10 @@ func uncordon(t *testing.T, c *harness.Cluster, m *harness.Machine) {
 	if out, code := c.Server.CLI(t.Context(), "node", "uncordon", m.Name); code != 0 {
 		t.Fatalf("uncordon %s: %s", m.Name, out)
 	}
-	if got := nodeState(t.Context(), c, m); got != "ready" {
-		t.Errorf("uncordoned, node %s is %s", m.Name, got)
+	if n := mustNode(t, c, m); n.Cordoned || n.State != "ready" && n.State != "suspect" {
+		t.Errorf("uncordoned, node %s is %s", m.Name, n.State)
 	}
+	c.Wait("the uncordoned node to be ready", func(ctx context.Context) bool { return nodeState(ctx, c, m) == "ready" }) // a busy host delays heartbeats
 }
 
 // nodeState returns a node's state according to the server, or "" on an error.

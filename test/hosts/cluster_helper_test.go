@@ -59,7 +59,7 @@ func sandboxWith(t *testing.T, c *harness.Cluster, m *harness.Machine, metadata 
 	}
 	cordon := func(yes bool) {
 		for _, other := range all {
-			if other.Name == m.Name || other.State != "ready" {
+			if other.Name == m.Name || other.Cordoned || other.State != "ready" && other.State != "suspect" { // a node that is suspect now can be ready for the create
 				continue
 			}
 			if _, err := c.Client().UpdateNode(t.Context(), other.ID, client.UpdateNodeRequest{Cordoned: &yes}); err != nil {

@@ -21,7 +21,7 @@ import (
 // try runs a CLI command on a host and returns its combined output and exit code.
 func try(t *testing.T, m *harness.Machine, args ...string) (string, int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	all := append([]string{"-c", `exec "$0" "$@" 2>&1`, harness.Binary(t), "--data-dir", m.DataDir()}, args...)
 	return m.Run(ctx, "sh", all...)

@@ -135,9 +135,9 @@ func isolatedNode(t *testing.T, c *harness.Cluster, m *harness.Machine, runs str
 	c.Wait("the sandbox killed on the partitioned node to stop where it was recovered", func(ctx context.Context) bool {
 		return state(ctx, c.Server, killed.ID) == "" && state(ctx, home, killed.ID) == ""
 	})
-	told, err := c.Client().ListEvents(t.Context(), client.ListEventsOptions{SandboxID: killed.ID, Type: "kill_wanted", Limit: 1})
-	if err != nil || len(told) != 1 || !strings.Contains(told[0].Message, m.Name) {
-		t.Errorf("events for the kill: %+v, %v; want one that names %s", told, err, m.Name)
+	told := awaitEvents(c, client.ListEventsOptions{SandboxID: killed.ID, Type: "kill_wanted", Limit: 1})
+	if !strings.Contains(told[0].Message, m.Name) {
+		t.Errorf("events for the kill: %+v; want one that names %s", told, m.Name)
 	}
 	for _, id := range []string{runs, paused.ID} {
 		c.Wait("traffic after the partition", func(ctx context.Context) bool { _, err := ask(ctx, proxy, id, "/ok"); return err == nil })
@@ -165,6 +165,15 @@ func checkAlone(t *testing.T, proxy *harness.Machine, id string) {
 	if _, err := ask(t.Context(), proxy, id, "/ok"); err != nil {
 		t.Errorf("without a server: %v", err)
 	}
+}
+
+// awaitEvents waits until there are matching events, and returns them. The server stores an event after the change is visible.
+func awaitEvents(c *harness.Cluster, filter client.ListEventsOptions) (events []client.Event) {
+	c.Wait("the event "+filter.Type, func(ctx context.Context) bool {
+		events, _ = c.Client().ListEvents(ctx, filter)
+		return len(events) > 0
+	})
+	return events
 }
 
 // hasReplica reports whether the server has recorded a replica of a sandbox's checkpoint.

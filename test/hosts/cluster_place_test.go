@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -30,15 +31,18 @@ func TestClusterPlacement(t *testing.T) {
 	})
 	t.Run("cut", func(t *testing.T) {
 		m := c.Nodes[1]
-		for _, want := range []string{"suspect", "down"} {
-			c.Lab.Isolate(m)
-			c.Wait("the node to be "+want, func(ctx context.Context) bool { return nodeState(ctx, c, m) == want })
-		}
+		id, since := mustNode(t, c, m).ID, time.Now()
+		c.Lab.Isolate(m)
+		c.Wait("the node to be down", func(ctx context.Context) bool { return nodeState(ctx, c, m) == "down" })
 		c.Lab.Heal()
 		c.Wait("the node to be back", func(ctx context.Context) bool { return nodeState(ctx, c, m) == "ready" })
-		events, err := c.Client().ListEvents(t.Context(), client.ListEventsOptions{Type: "node_down", Limit: 5})
-		if err != nil || len(events) != 1 {
-			t.Errorf("%d events for the node that was down, %v; want 1", len(events), err)
+		if events := awaitEvents(c, client.ListEventsOptions{Type: "node_down", Limit: 5}); len(events) != 1 {
+			t.Errorf("%d events for the node that was down; want 1", len(events))
+		}
+		// The node is suspect for only a second, which polling can miss.
+		suspect := awaitEvents(c, client.ListEventsOptions{Type: "node_suspect", Since: since})
+		if !slices.ContainsFunc(suspect, func(e client.Event) bool { return e.NodeID == id }) {
+			t.Errorf("the node was not suspect before it was down: %+v", suspect)
 		}
 	})
 	t.Run("idempotent create", func(t *testing.T) { idempotentCreate(t, c) })

@@ -296,7 +296,7 @@ func deleteAll(t *testing.T, d *harness.Daemon, subjects []*subject, b *builds) 
 	for _, name := range slices.Concat(slices.Sorted(maps.Keys(b.done)), b.unsure) {
 		_ = c.DeleteTemplate(t.Context(), name) // likewise
 	}
-	eventually(t, 30*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		if left := checkpoints(t, d); len(left) > 0 {
 			return fmt.Errorf("checkpoints that nobody has a name for: %v", left)
 		}

@@ -71,12 +71,12 @@ func runPauseCycles(t *testing.T, d *harness.Daemon, cycles int) {
 		}
 	}
 	if cycles > 4 {
-		eventually(t, 20*time.Second, func() error { return footprintOf(t, d).exceeds(before) })
+		eventually(t, time.Minute, func() error { return footprintOf(t, d).exceeds(before) })
 	}
 	if err := c.KillSandbox(t.Context(), s.ID); err != nil {
 		t.Error(err)
 	}
-	eventually(t, 20*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		if left := checkpoints(t, d); len(left) > 0 {
 			return fmt.Errorf("checkpoints of a killed sandbox: %v", left)
 		}

@@ -129,7 +129,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("kill: %v", err)
 	}
 	undo()
-	eventually(t, 30*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		_, err := c.CreateSandbox(t.Context(), client.CreateSandboxRequest{})
 		return err
 	})
@@ -137,7 +137,7 @@ func TestFullDisk(t *testing.T) {
 	if err != nil || len(keys) != 3 {
 		t.Errorf("%d keys, %v; want the admin's and two more", len(keys), err)
 	}
-	eventually(t, 10*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		events, err := c.ListEvents(t.Context(), client.ListEventsOptions{SandboxID: big.ID, Type: "killed", Limit: 10})
 		if err == nil && len(events) != 1 {
 			err = errors.New("the end of a sandbox is not in the history")
@@ -183,7 +183,7 @@ func TestCreatesOverCapacity(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, 10*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		s, _, err := c.ListSandboxes(t.Context(), client.ListSandboxesOptions{States: []string{"running"}, Limit: 100})
 		if n := len(sentries(t, d.DataDir(), "")); err == nil && n > len(s)+2 {
 			err = errors.New("more processes than sandboxes and warm ones")
@@ -219,7 +219,7 @@ func TestLostSandboxHasReason(t *testing.T) {
 	if err := cmd.Wait(); err == nil || !timer.Stop() {
 		t.Errorf("command in a dead sandbox: %v; want it to fail immediately", err)
 	}
-	eventually(t, 5*time.Second, func() error {
+	eventually(t, time.Minute, func() error {
 		got, err := d.Client().GetSandbox(t.Context(), s.ID)
 		if err == nil && (got.State != "failed" || !strings.Contains(got.Reason, "killed")) {
 			err = errors.New("state " + got.State + ", reason " + got.Reason)

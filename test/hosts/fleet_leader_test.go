@@ -27,11 +27,16 @@ func TestFleetLeaders(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{Nodes: 1, Proxies: 3, Programs: []string{workloadDir}})
 	whole, killed, cut := c.Proxies[0], c.Proxies[1], c.Proxies[2]
 	l := leaders{Cluster: c}
-	streamed, streamedByCut, asked := l.idle(t, idleSeconds), l.idle(t, idleSeconds), l.idle(t, idleSeconds)
-	for _, id := range []string{streamed, streamedByCut, asked} {
+	working := func() string { // each is put to use before the next is created, or a busy host would let it become idle
+		id := l.idle(t, idleSeconds)
 		work(t, c, whole, id)
+		return id
 	}
-	open := []*stream{streamFrom(t, whole, streamed), streamFrom(t, cut, streamedByCut)}
+	streamed := working()
+	open := []*stream{streamFrom(t, whole, streamed)}
+	streamedByCut := working()
+	open = append(open, streamFrom(t, cut, streamedByCut))
+	asked := working()
 	asking := l.askNowAndThen(t, asked, whole, cut)
 	unused := []string{l.idle(t, idleSeconds), l.idle(t, idleSeconds), l.idle(t, idleSeconds)}
 	ends, err := c.Client().CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: idleSeconds})

@@ -106,9 +106,7 @@ func tunnel(t *testing.T, from, to *harness.Machine, address string) (end func()
 // missing checks that an idle sandbox is not paused while the proxy is unreachable, and is paused once the proxy connects.
 func (f static) missing(t *testing.T) {
 	t.Helper()
-	if got := proxyAt(t.Context(), f.Cluster, "unreachable"); got.State == "" {
-		t.Error("no proxy is shown as unreachable")
-	}
+	f.Wait("a proxy to be shown as unreachable", func(ctx context.Context) bool { return proxyAt(ctx, f.Cluster, "unreachable").State != "" })
 	s, err := f.Client().CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: 1, AutoPause: true, IdleTimeout: true})
 	if err != nil {
 		t.Fatal(err)

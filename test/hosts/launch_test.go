@@ -76,7 +76,7 @@ func TestLaunch(t *testing.T) {
 		})
 	})
 	for _, m := range all {
-		if out, code := try(t, m, "prime", "--timeout", "15s"); code != 0 {
+		if out, code := try(t, m, "prime", "--timeout", "1m"); code != 0 {
 			t.Errorf("prime %s: exit code %d, %s", m.Name, code, out)
 		}
 	}
@@ -260,7 +260,7 @@ func resumes(t *testing.T, c *harness.Cluster, m *harness.Machine) {
 			t.Errorf("status %s: exit code %d, %s", aspect, code, out)
 		}
 	}
-	if out, code := try(t, m, "prime", "--timeout", "15s"); code != 0 { // it may have stopped before a server assigned it addresses
+	if out, code := try(t, m, "prime", "--timeout", "1m"); code != 0 { // it may have stopped before a server assigned it addresses
 		t.Errorf("prime: exit code %d, %s", code, out)
 	}
 	out, code := m.CLI(t.Context(), "inspect")

@@ -36,17 +36,21 @@ func serveHostName(t *testing.T, m *harness.Machine) {
 	t.Cleanup(func() { _ = l.Close(); serving.Wait() })
 }
 
-// reaches reports whether a host gets a response from another within half a second.
-func reaches(t *testing.T, from, to *harness.Machine) bool {
+// reaches reports whether a host gets a response from another. It waits half a second, or a minute if one is expected.
+func reaches(t *testing.T, from, to *harness.Machine, expected bool) bool {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	limit := 500 * time.Millisecond
+	if expected {
+		limit = time.Minute
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	c, err := from.Dial(ctx, "tcp", net.JoinHostPort(to.Addr.String(), "7000"))
 	if err != nil {
 		return false
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(500 * time.Millisecond))
+	_ = c.SetDeadline(time.Now().Add(limit))
 	name, err := io.ReadAll(c)
 	if err == nil && string(name) != to.Name {
 		t.Fatalf("%s identified itself as %q", to.Name, name)
@@ -63,10 +67,8 @@ func TestLab(t *testing.T) {
 	}
 	check := func(when string, want map[string]bool) {
 		t.Helper()
-		for way, ok := range map[string]bool{
-			"ab": reaches(t, a, b), "ba": reaches(t, b, a), "ha": reaches(t, hidden, a), "ah": reaches(t, a, hidden),
-		} {
-			if ok != want[way] {
+		for way, hosts := range map[string][2]*harness.Machine{"ab": {a, b}, "ba": {b, a}, "ha": {hidden, a}, "ah": {a, hidden}} {
+			if ok := reaches(t, hosts[0], hosts[1], want[way]); ok != want[way] {
 				t.Errorf("%s: %s reaches: %t; want %t", when, way, ok, want[way])
 			}
 		}

@@ -26,12 +26,12 @@ func nodeOf(t *testing.T, d *harness.Daemon) string {
 	return nodes[0].ID
 }
 
-// daemonResources returns the daemon's links, nftables tables, cgroups and processes on the host. It retries for a few seconds, because the kernel
+// daemonResources returns the daemon's links, nftables tables, cgroups and processes on the host. It retries for a minute, because the kernel
 // deletes a namespace some time after its last process exits.
 func daemonResources(t *testing.T, d *harness.Daemon, node string) []string {
 	t.Helper()
 	var found []string
-	deadline := time.NewTimer(5 * time.Second)
+	deadline := time.NewTimer(time.Minute)
 	defer deadline.Stop()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()

@@ -39,7 +39,7 @@ func TestNetworkWithoutDaemon(t *testing.T) {
 	down := func(ctx context.Context) bool { return nodeState(ctx, c, stops) == "down" }
 	c.Wait("the node to be down", down)
 	for _, host := range []string{"db", db.NetworkAddress} {
-		if out, ok := fetch(t.Context(), c, far.ID, host); !ok {
+		if out, ok := fetchOnce(t.Context(), c, far.ID, host); !ok {
 			t.Errorf("%s is unreachable while its node's daemon is down: %s", host, out)
 		}
 	}

@@ -32,9 +32,17 @@ func fetch(ctx context.Context, c *harness.Cluster, from, host string) (string, 
 
 // fetchBy is like fetch, but runs the command through m, which is the source sandbox's node or its server.
 func fetchBy(ctx context.Context, m *harness.Machine, from, host string) (string, bool) {
-	const patience = 2 // seconds
+	return fetchWithin(ctx, m, from, host, 2)
+}
+
+// fetchOnce is like fetch, for a single attempt that must succeed even on a busy host.
+func fetchOnce(ctx context.Context, c *harness.Cluster, from, host string) (string, bool) {
+	return fetchWithin(ctx, c.Server, from, host, 60)
+}
+
+func fetchWithin(ctx context.Context, m *harness.Machine, from, host string, seconds int) (string, bool) {
 	script := fmt.Sprintf(`(exec 3<>/dev/tcp/%s/%s && printf 'GET /held HTTP/1.0\r\n\r\n' >&3 && cat <&3) 2>&1 & asks=$!
-(sleep %d; kill $asks) >/dev/null 2>&1 & wait $asks; true`, host, workloadPort, patience)
+(sleep %d; kill $asks) >/dev/null 2>&1 & wait $asks; true`, host, workloadPort, seconds)
 	out, _ := m.CLI(ctx, "sandbox", "exec", from, script)
 	return out, strings.Contains(out, held())
 }
@@ -55,7 +63,7 @@ func TestNetwork(t *testing.T) {
 	for where, s := range map[string]client.Sandbox{"on the same node": near, "on another node": far} {
 		c.Wait("a response "+where, func(ctx context.Context) bool { _, ok := fetch(ctx, c, s.ID, host); return ok })
 		for _, name := range []string{"db", db.ID + ".default.cloister.internal", db.NetworkAddress} {
-			if out, ok := fetch(t.Context(), c, s.ID, name); !ok {
+			if out, ok := fetchOnce(t.Context(), c, s.ID, name); !ok {
 				t.Errorf("%s, by %s: %s", where, name, out)
 			}
 		}

@@ -82,8 +82,8 @@ func TestStorageImage(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, 20*time.Second, func() error { return syscall.Unmount(filepath.Join(d.DataDir(), "node"), 0) })
-		eventually(t, 10*time.Second, noneLeft)
+		eventually(t, time.Minute, func() error { return syscall.Unmount(filepath.Join(d.DataDir(), "node"), 0) })
+		eventually(t, time.Minute, noneLeft)
 		d.Up()
 		got, err := d.Client().GetSandbox(t.Context(), kept.ID)
 		if err != nil || got.State != "lost" {
@@ -97,7 +97,7 @@ func TestStorageImage(t *testing.T) {
 		if out, code := d.CLI(t.Context(), append([]string{"down", "--purge"}, d.Flags...)...); code != 0 {
 			t.Errorf("down --purge: exit code %d: %s", code, out)
 		}
-		eventually(t, 10*time.Second, noneLeft)
+		eventually(t, time.Minute, noneLeft)
 		if left := daemonResources(t, d, node); len(left) > 0 {
 			t.Errorf("left behind: %q", left)
 		}

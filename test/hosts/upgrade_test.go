@@ -52,7 +52,7 @@ func TestReleasedDataOpens(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, id := range map[string]string{"running": runs.ID, "paused": paused.ID, "snapshot": again.ID} {
-		out := run(t, d, id, "cat kept; a=$(cat count); sleep 1; b=$(cat count); [ ${#b} -gt ${#a} ] && echo goes on")
+		out := run(t, d, id, "cat kept; a=$(cat count); until b=$(cat count); [ ${#b} -gt ${#a} ]; do sleep 0.1; done; echo goes on")
 		if !strings.Contains(out, "precious") || !strings.Contains(out, "goes on") {
 			t.Errorf("%s: %q; want its file, and its process to go on", name, out)
 		}

@@ -109,6 +109,7 @@ func TestVM(t *testing.T) {
 
 	d.Signal(syscall.SIGKILL)
 	d.Up()
+	eventually(t, vmWaitTimeout, func() error { return vmIs(t, d.Client(), "one", "running") }) // unknown until the server has polled the node
 	run("running", "vm", "show", "one")
 	talk(t, d.Client(), "one", "still there", "still there") // the guest echoes its input
 	run("one", "vm", "stop", "one")

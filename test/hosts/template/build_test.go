@@ -14,6 +14,8 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -243,8 +245,10 @@ func TestBuild(t *testing.T) {
 	req.BuildId = "app-2"
 	cached, took := n.ready(req)
 	t.Logf("all cached: %v", took)
-	if cached.GetImageDigest() != b.GetImageDigest() || cached.GetCheckpoint().GetId() != "app-2" || took > 2*time.Second {
-		t.Errorf("repeated build: %v after %v; want a cache hit", cached, took)
+	hit := regexp.MustCompile(`^CACHED (building step \S+ (RUN|COPY) |start command)`)
+	hits := slices.DeleteFunc(slices.Clone(cached.GetEntries()), func(e *agentv1.LogEntry) bool { return !hit.MatchString(e.GetMessage()) })
+	if cached.GetImageDigest() != b.GetImageDigest() || cached.GetCheckpoint().GetId() != "app-2" || len(hits) != 5 {
+		t.Errorf("repeated build: %v; want a cache hit for three RUN steps, one COPY step and the start command", cached)
 	}
 	for i := range 2 {
 		sb, err := n.Create(t.Context(), &agentv1.CreateRequest{
