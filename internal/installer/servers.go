@@ -88,6 +88,10 @@ func (in *Installer) restartServer(ctx context.Context, v *session, w *HostPlan)
 
 // joinServer joins one server with its own token. An empty host replaces the dead server that has its name.
 func (in *Installer) joinServer(ctx context.Context, v *session, w *HostPlan) error {
+	w, err := in.upgradeBeforePromotion(ctx, v, w)
+	if err != nil {
+		return err
+	}
 	token, err := in.token(ctx, Request{Role: RoleServer, Names: []string{w.Host}, Replace: v.facts.Role == "" && !v.facts.Joining})
 	if err != nil {
 		return err

@@ -20,19 +20,43 @@ type Upgrade struct {
 	To   string `json:"to"`
 }
 
-// upgradesOf returns the hosts whose daemon restarts with another build, in order. A host that joins has no state to roll back to.
+// upgradesOf returns the hosts whose daemon restarts with another build, in order. A host that joins has no state to roll back to. The
+// exception is a node that becomes a server: it is upgraded as a node, right after the servers.
 func upgradesOf(plans []HostPlan, facts map[string]*Facts) []Upgrade {
-	var hosts []upgrade.Host
+	var servers, promoted, members []upgrade.Host
 	for _, w := range plans {
-		if slices.Contains(w.Steps, StepRestart) && !slices.Contains(w.Steps, StepJoin) && facts[w.Host].Outdated {
-			hosts = append(hosts, upgrade.Host{Name: w.Host, Role: types.Role(w.Role), Leader: facts[w.Host].Leader})
+		if !slices.Contains(w.Steps, StepRestart) || !facts[w.Host].Outdated {
+			continue
+		}
+		h := upgrade.Host{Name: w.Host, Role: types.Role(w.Role), Leader: facts[w.Host].Leader}
+		switch {
+		case w.Role == RoleServer && facts[w.Host].Role == RoleNode:
+			promoted = append(promoted, upgrade.Host{Name: w.Host, Role: types.RoleNode})
+		case slices.Contains(w.Steps, StepJoin):
+		case w.Role == RoleServer:
+			servers = append(servers, h)
+		default:
+			members = append(members, h)
 		}
 	}
 	var out []Upgrade
-	for _, h := range upgrade.Order(hosts) {
+	for _, h := range slices.Concat(upgrade.Order(servers), promoted, upgrade.Order(members)) {
 		out = append(out, Upgrade{Host: h.Name, Role: string(h.Role), From: facts[h.Name].Version, To: facts[h.Name].NewVersion})
 	}
 	return out
+}
+
+// upgradeBeforePromotion upgrades a node that is to become a server, because only a node can roll back. It returns the remaining steps.
+func (in *Installer) upgradeBeforePromotion(ctx context.Context, v *session, w *HostPlan) (*HostPlan, error) {
+	if !v.upgrade {
+		return w, nil
+	}
+	first, rest := HostPlan{Host: w.Host, Role: RoleNode, Steps: []string{StepRestart}}, *w
+	if w.Steps[0] == StepProgram {
+		first.Steps, rest.Steps = []string{StepProgram, StepRestart}, w.Steps[1:]
+	}
+	defer func() { v.upgrade = false }()
+	return &rest, in.upgradeMember(ctx, v, &first)
 }
 
 // upgradeMembers upgrades the members one at a time, after the servers' steps. If a server or a member fails, it fails every host that

@@ -144,7 +144,7 @@ func TestInstallGrowsReleasedCluster(t *testing.T) {
 	n1.Write("/root/all.yaml", light(lab, asYAML))
 	n1.ok(old+" install -i hosts.ini --yes --config all.yaml", "s2 node done")
 	ids := []string{s1.ok(createOn + "s2"), s1.ok(createOn + "n1")}
-	n1.ok(lab.Share()+"/"+install, threeServers, "The cluster is ready")
+	checkOrder(t, n1.ok(lab.Share()+"/"+install, threeServers, "The cluster is ready"), "healthy with|joining$", "s1,s2,s2,s3,s3,n1")
 
 	s1.lead()
 	n1.Write("/root/all.yaml", light(lab, asYAML)+"max-sandboxes: 77\n")
