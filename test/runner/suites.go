@@ -188,7 +188,7 @@ func fullSuites() []suite {
 			name: "upgrade", tier: tierFull, packages: []string{"test/hosts", "test/hosts/systemd"}, weight: 2, timeout: 20 * time.Minute,
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
-				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish",
+				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade",
 			},
 		},
 		{name: "bootstrap", tier: tierFull, packages: []string{"internal/image"}, tag: "hosts", tests: []string{"TestRealBootstrap"}, timeout: 20 * time.Minute},

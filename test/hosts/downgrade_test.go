@@ -1,0 +1,75 @@
+package hosts_test
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// TestDowngrade upgrades a cluster from 0.2, stores one object of each kind with this version, and returns to 0.2 as the upgrade guide
+// describes. Everything must work there, and again after a second upgrade.
+func TestDowngrade(t *testing.T) {
+	old := harness.Release(t, harness.Release02)
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Proxies: 1, Programs: []string{workloadDir}, Program: old})
+	server, node, proxy := c.Server, c.Nodes[0], c.Proxies[0]
+	run := func(args ...string) string { t.Helper(); return strings.TrimSpace(mustRun(t, server, args...)) }
+	use := func(program string, hosts ...*harness.Machine) {
+		t.Helper()
+		for _, m := range hosts {
+			m.Signal(os.Interrupt)
+			m.Use(program)
+			m.Again()
+		}
+		c.Wait("the nodes", func(ctx context.Context) bool {
+			return nodeState(ctx, c, node) == "ready" && nodeState(ctx, c, server) == "ready"
+		})
+	}
+	use(harness.Binary(t), server, node, proxy)
+
+	running, paused := pinnedSandbox(t, c, "", node).ID, pinnedSandbox(t, c, "", node).ID
+	work(t, c, proxy, running)
+	work(t, c, proxy, paused)
+	run("sandbox", "snapshot", running, "--name", "saved")
+	run("volume", "create", "data", "--size", "64MiB")
+	run("volume", "create", "common", "--shared")
+	mounters := map[string]string{} // by volume
+	for _, name := range []string{"data", "common"} {
+		mounters[name] = run("sandbox", "create", "--timeout", "1h", "--volume", name+":/data")
+		run("sandbox", "exec", "-u", "root", mounters[name], "echo "+name+" > /data/a")
+	}
+	run("project", "create", "course")
+	run("user", "create", "ada")
+	key := persist(t, func(ctx context.Context) (client.CreatedKey, error) {
+		return c.Client().CreateKey(ctx, client.CreateKeyRequest{Name: "app", Role: "sandboxes"})
+	})
+
+	for _, step := range []struct {
+		program string
+		order   []*harness.Machine
+	}{{old, []*harness.Machine{proxy, node, server}}, {harness.Binary(t), []*harness.Machine{server, node, proxy}}} {
+		run("sandbox", "pause", paused)
+		use(step.program, step.order...)
+		run("sandbox", "resume", paused, "--timeout", "1h")
+		restored := run("sandbox", "create", "-t", "saved")
+		for _, id := range []string{running, paused, restored} {
+			awaitWork(t, proxy, id)
+			checkWork(t, c, proxy, id)
+		}
+		for name, id := range mounters {
+			run("sandbox", "pause", id)
+			run("sandbox", "resume", id, "--timeout", "1h")
+			hasAll(t, run("sandbox", "exec", "-u", "root", id, "cat /data/a"), 0, 0, name)
+		}
+		hasAll(t, run("project", "ls")+run("user", "ls")+run("events"), 0, 0, "course", "ada", running)
+		run("audit", "verify")
+		if ids := listed(t, client.New(c.Balancer(), key.Secret)); len(ids) < 4 {
+			t.Errorf("the key lists %v", ids)
+		}
+		checkBasicLifecycle(t, c, proxy, node)
+		run("sandbox", "kill", restored)
+	}
+}
