@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os/exec"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,27 +23,31 @@ const (
 // TestIdleClients has clients read nothing for ten minutes, and then continue. One node is reached directly, the other through its link.
 func TestIdleClients(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{Nodes: 1, Hidden: 1, Programs: []string{workloadDir}})
-	resumes := []func(){idleConnection(t, c.Server, "127.0.0.1:3000", "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n")}
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	afterIdle := func(resume func()) { // each client has its own timer, so that slow steps do not lengthen its idle time
+		clients.Go(func() {
+			pause(t.Context(), idlePeriod)
+			resume()
+		})
+	}
+	afterIdle(idleConnection(t, c.Server, "127.0.0.1:3000", "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n"))
 	var ids []string
 	for _, m := range c.Nodes {
 		id := sandboxOn(t, c, m).ID
 		work(t, c, c.Server, id)
 		ids = append(ids, id)
 		header := " HTTP/1.1\r\nHost: localhost\r\nE2b-Sandbox-Id: " + id + "\r\nE2b-Sandbox-Port: " + workloadPort + "\r\n\r\n"
-		resumes = append(resumes,
-			idleConnection(t, c.Server, "127.0.0.1:3002", "GET /ok"+header),
-			idleConnection(t, c.Server, "127.0.0.1:3002", "GET /zeros"+header),
-			unreadCommand(t, c.Server, id, fmt.Sprintf("head -c %d /dev/zero", stalledBytes), stalledBytes),
-			unreadCommand(t, c.Server, id, fmt.Sprintf("sleep %d; printf x", idlePeriod/time.Second), 1))
+		afterIdle(idleConnection(t, c.Server, "127.0.0.1:3002", "GET /ok"+header))
+		afterIdle(idleConnection(t, c.Server, "127.0.0.1:3002", "GET /zeros"+header))
+		afterIdle(unreadCommand(t, c.Server, id, fmt.Sprintf("head -c %d /dev/zero", stalledBytes), stalledBytes))
+		afterIdle(unreadCommand(t, c.Server, id, fmt.Sprintf("sleep %d; printf x", idlePeriod/time.Second), 1))
 	}
-	for range 10 { // the stalled clients must not block others
+	for range 9 { // the stalled clients must not block others
 		pause(t.Context(), idlePeriod/10)
 		for _, id := range ids {
 			execIn(t, c, id, "true")
 		}
-	}
-	for _, resume := range resumes {
-		resume()
 	}
 }
 
