@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
+	"strconv"
 	"strings"
 	"time"
 
@@ -51,23 +53,36 @@ func (mg *Migrator) UnrecordedReplicas(ctx context.Context) (map[string]types.No
 	if err != nil {
 		return nil, err
 	}
-	needed, out := view.needed(), map[string]types.NodeID{}
-	for i := range view.nodes {
-		n := &view.nodes[i]
-		for id, since := range n.replicas {
-			if _, ok := needed[id]; !ok && !since.After(n.firstSeen) && !mg.isOutdated(id) {
-				out[id] = n.id
+	return view.unrecordedReplicas(func(id types.SandboxID) bool {
+		box, ok := mg.cluster.Index.Get(id)
+		return ok && !box.State.Ended()
+	}), nil
+}
+
+// unrecordedReplicas omits outdated replicas: those of a sandbox that is alive, or that has a recorded replica of a later generation.
+func (v *copyView) unrecordedReplicas(alive func(types.SandboxID) bool) map[string]types.NodeID {
+	needed, out := v.needed(), map[string]types.NodeID{}
+	for i := range v.nodes {
+		n := &v.nodes[i]
+		for checkpoint, since := range n.replicas {
+			id, generation := parsePauseCheckpoint(checkpoint)
+			if _, ok := needed[checkpoint]; !ok && !since.After(n.firstSeen) && !alive(id) && v.records[id].Generation <= generation {
+				out[checkpoint] = n.id
 			}
 		}
 	}
-	return out, nil
+	return out
 }
 
-// isOutdated reports whether the sandbox of an unneeded replica is alive. Nodes name such a checkpoint pause-SANDBOX-GENERATION-RANDOM.
-func (mg *Migrator) isOutdated(checkpoint string) bool {
-	id, _, _ := strings.Cut(strings.TrimPrefix(checkpoint, "pause-"), "-")
-	box, ok := mg.cluster.Index.Get(types.SandboxID(id))
-	return ok && !box.State.Ended()
+// parsePauseCheckpoint parses the ID that a node gives to the checkpoint of a pause: pause-SANDBOX-GENERATION-RANDOM.
+func parsePauseCheckpoint(checkpoint string) (types.SandboxID, int64) {
+	id, rest, _ := strings.Cut(strings.TrimPrefix(checkpoint, "pause-"), "-")
+	number, _, _ := strings.Cut(rest, "-")
+	generation, err := strconv.ParseInt(number, 10, 64)
+	if err != nil {
+		generation = math.MaxInt64 // it may be the latest
+	}
+	return types.SandboxID(id), generation
 }
 
 // AdoptReplica recovers the sandbox of an unrecorded replica on the node that has the replica. The caller must make sure that no silent node

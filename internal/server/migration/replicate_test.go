@@ -41,6 +41,20 @@ func lost(v *copyView) {
 	v.paused[0].Checkpoint = ""
 }
 
+func TestUnrecordedReplicas(t *testing.T) {
+	v := viewOf()
+	addReplicaRecord(v) // generation 4 of the sandbox s
+	b := &v.nodes[1]
+	b.firstSeen = v.now
+	for _, checkpoint := range []string{"pause-s-2-old", "pause-s-9-new", "pause-other-2-x", "pause-alive-2-x"} {
+		b.replicas[checkpoint] = time.Unix(9_000, 0)
+	}
+	got := v.unrecordedReplicas(func(id types.SandboxID) bool { return id == "alive" })
+	if diff := cmp.Diff(map[string]types.NodeID{"pause-s-9-new": "b", "pause-other-2-x": "b"}, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestPlanCopies(t *testing.T) {
 	tests := []struct {
 		name   string
