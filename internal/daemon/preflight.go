@@ -44,14 +44,14 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 			return cert.Expires(), nil
 		}
 	}
+	for setting, addr := range portsOf(cfg) {
+		if addr != "" {
+			s.Listeners = append(s.Listeners, preflight.Listener{Setting: setting, Addr: addr})
+		}
+	}
 	held, running := datadir.HolderOf(cfg.DataDir)
 	if s.DaemonPID = held.PID; !running {
 		s.DaemonPID = 0
-		for setting, addr := range portsOf(cfg) {
-			if addr != "" {
-				s.Listeners = append(s.Listeners, preflight.Listener{Setting: setting, Addr: addr})
-			}
-		}
 		s.UDPListeners = []preflight.Listener{{Setting: "overlay-addr", Addr: cfg.OverlayAddr}}
 		if discovery.WasLaunched(cfg.DataDir) {
 			s.UDPListeners = append(s.UDPListeners, preflight.Listener{Setting: "member-addr", Addr: cfg.MemberAddr})

@@ -78,6 +78,9 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 	}
 	in.rejectStrangers(out.ClusterID)
 	out.Stopped = in.upgradeMembers(ctx, p.Upgrades, work, failed)
+	if failed != nil && slices.Contains(work[failed.host.Name].Steps, StepRestart) {
+		in.spareMembers(work, failed)
+	}
 	in.applyOthers(ctx, work)
 	in.shareRoster(ctx, &p)
 	for _, w := range p.Hosts {
@@ -89,6 +92,15 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 	}
 	out.Ports = append(in.openPorts(), in.nfsPorts()...)
 	return out
+}
+
+// spareMembers leaves the running members unchanged after a server has failed to restart, because they may fail for the same reason.
+func (in *Installer) spareMembers(work map[string]*HostPlan, failed *session) {
+	for _, v := range in.sessions {
+		if !v.host.Server && !v.upgrade && in.healthy(v) && slices.Contains(work[v.host.Name].Steps, StepRestart) {
+			in.fail(v, fmt.Errorf("not changed, because server %s failed", failed.host.Name))
+		}
+	}
 }
 
 // rejectStrangers fails the members of other clusters. The plan could not find them if the server was stopped.

@@ -33,6 +33,22 @@ func TestClosedPorts(t *testing.T) {
 	}
 }
 
+// TestServerFailsToRestart changes the settings of a running cluster. The node must not get settings with which the server did not start.
+func TestServerFailsToRestart(t *testing.T) {
+	c := newFakeCluster(t, 2, 0)
+	c.install(t.Context())
+	for _, host := range []string{"m0", "m1"} {
+		if err := os.Remove(filepath.Join(c.states, host, StepSettings)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.write(filepath.Join(c.states, "m0", "die"), StepRestart)
+	_, out := c.install(t.Context())
+	if _, err := os.Stat(filepath.Join(c.states, "m1", StepSettings)); err == nil || !strings.Contains(out.Hosts[1].Error, "server m0 failed") {
+		t.Errorf("%+v; want the node to be left unchanged", out.Hosts)
+	}
+}
+
 // TestRemoveChecksAllHosts checks that nothing is removed if one host fails its check.
 func TestRemoveChecksAllHosts(t *testing.T) {
 	c := newFakeCluster(t, 3, 0)

@@ -244,7 +244,7 @@ func (ic commands) install(c *cobra.Command, in *installer.Installer, f *install
 		return err
 	}
 	if out.APIURL != "" && out.Stopped == "" {
-		if out.SmokeTest, err = in.SmokeTest(c.Context()); err != nil {
+		if out.SmokeTest, err = in.SmokeTest(c.Context()); err != nil && !out.Failed() { // otherwise the hosts' results have the cause
 			return fmt.Errorf("the hosts are installed, but do not work yet: %w", err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,7 +50,8 @@ func CheckListeners(ctx context.Context, all []Listener, own int) []Finding {
 	out := make([]Finding, 0, len(all))
 	for _, l := range all {
 		f := gatherListener(ctx, "tcp", l.Addr)
-		if own != 0 && errors.Is(f.err, unix.EADDRINUSE) && (f.holder.pid == own || f.holder.pid == 0) { // assume that an invisible process is the daemon
+		invisible := errors.Is(f.err, unix.EADDRINUSE) && f.holder.pid == 0 || errors.Is(f.err, unix.EACCES) // assume that it is the daemon
+		if own != 0 && (f.holder.pid == own || invisible) {
 			f.holder = holder{pid: own, ours: true}
 		}
 		out = append(out, evalListener(l, f))
@@ -70,8 +72,8 @@ func gatherListener(ctx context.Context, network, addr string) listenerFacts {
 		return listenerFacts{err: ln.Close()}
 	}
 	f := listenerFacts{err: err}
-	if _, port, split := net.SplitHostPort(addr); split == nil && errors.Is(err, unix.EADDRINUSE) {
-		f.holder = findHolder(network, port)
+	if errors.Is(err, unix.EADDRINUSE) {
+		f.holder = findHolder(network, addr)
 	}
 	return f
 }
@@ -100,12 +102,16 @@ func evalListener(l Listener, f listenerFacts) Finding {
 	return fail(check, fmt.Sprintf("%s: %v", l.Addr, f.err), change)
 }
 
-// findHolder finds the process that has bound a TCP or UDP port.
-func findHolder(network, port string) holder {
+// findHolder finds the process that has bound a TCP or UDP address. Other processes may have the same port at other IP addresses.
+func findHolder(network, addr string) holder {
+	host, port, _ := net.SplitHostPort(addr) // an invalid address matches no socket
+	ip, err := netip.ParseAddr(host)
+	anyIP := err != nil || ip.IsUnspecified()
 	inodes := make(map[string]bool)
 	for _, file := range []string{"/proc/net/" + network, "/proc/net/" + network + "6"} {
 		for _, s := range parseSockets(readFile(file)) {
-			if strconv.Itoa(int(s.addr.Port())) == port {
+			at := s.addr.Addr()
+			if strconv.Itoa(int(s.addr.Port())) == port && (anyIP || at.IsUnspecified() || at == ip) {
 				inodes[fmt.Sprintf("socket:[%d]", s.inode)] = true
 			}
 		}

@@ -71,12 +71,15 @@ func TestFindHolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := findHolder("tcp", port)
+	got := findHolder("tcp", ln.Addr().String())
 	if got.pid != os.Getpid() || !got.ours || got.name == "" {
 		t.Errorf("holder of port %s: %+v, want this process, %d", port, got, os.Getpid())
 	}
-	if got := findHolder("tcp", "1"); got.pid != 0 {
+	if got := findHolder("tcp", ":1"); got.pid != 0 {
 		t.Errorf("holder of a free port: %+v", got)
+	}
+	if got := findHolder("tcp", "192.0.2.1:"+port); got.pid != 0 {
+		t.Errorf("holder of the same port at another address: %+v", got)
 	}
 }
 

@@ -62,12 +62,33 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 	}
 	if w.request.Check || !standing.Running {
 		f.Findings = daemon.Preflight(ctx, w.cfg)
+	} else {
+		f.Findings = w.checkChanges(ctx, f.Changes)
 	}
 	if !f.Installed && !w.request.Colocated {
 		f.Findings = append(f.Findings, checkBinary(installer.BinaryPath)...)
 	}
 	f.Findings = slices.Concat(w.checkHostSettings(), w.checkRangeChange(ctx, f, &standing), w.checkNodeRemoval(ctx, f, &standing), f.Findings, w.checkStorage(f))
 	return f, ctx.Err()
+}
+
+// checkChanges returns the failed checks of the changed settings, with which a running daemon would not start again.
+func (w *worker) checkChanges(ctx context.Context, changes []string) []preflight.Finding {
+	var checks []string
+	for _, setting := range changes {
+		switch {
+		case strings.HasSuffix(setting, "-addr"):
+			checks = append(checks, "address "+setting)
+		case strings.HasPrefix(setting, "tls-"):
+			checks = append(checks, "certificate")
+		}
+	}
+	if len(checks) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(daemon.Preflight(ctx, w.cfg), func(f preflight.Finding) bool {
+		return f.Level != preflight.LevelFail || !slices.Contains(checks, f.Check)
+	})
 }
 
 // hostSize returns the host's memory, and the size of the file system that contains or will contain dir.

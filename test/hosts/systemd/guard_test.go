@@ -26,9 +26,13 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	id := h.ok("cloister sandbox create --timeout 1h")
 
 	h.fails(install+" --config moved.yaml", "this host's data is in /var/lib/cloister")
+	h.Write("/root/port.yaml", light(lab, asYAML)+"metrics-addr: 127.0.0.1:22\n")
+	h.fails(install+" --config port.yaml", "metrics-addr: 127.0.0.1:22 is in use")
+	h.fails("cloister doctor --config port.yaml", "127.0.0.1:22 is in use")
 	h.fails("cloister up --detach --replace --network-range 10.77.0.0/16", "excludes the running sandbox "+id)
 	h.ok("cloister resume; cloister sandbox exec "+id+" -- uname; cloister sandbox pause "+id, "Linux")
 	h.fails("cloister install -i hosts.ini --yes", "its node has sandboxes")
+	h.ok("cloister install -i hosts.ini --yes --ignore 'node data'", "its node has sandboxes", "server-only", "restarting")
 	h.ok(install+" --config range.yaml; cloister sandbox resume "+id+"; cloister sandbox exec "+id+" -- uname", "Linux")
 
 	h.Write("/etc/default/cloister", "export CLOISTER_POOL_MIN=1\nCLOISTER_POOL_MAXX=2\n")
