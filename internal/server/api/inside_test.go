@@ -206,7 +206,7 @@ func TestViewParticipantTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer term.Close()
+	defer func() { _ = term.Close() }() // the server may have closed it
 	if _, err := io.WriteString(term, "PS1='at> '; echo hers-$((40+2))\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -215,8 +215,8 @@ func TestViewParticipantTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer look.Close()
-	readUntil(t, look, "hers-42") // earlier output
+	defer func() { _ = look.Close() }() // the server may have closed it
+	readUntil(t, look, "hers-42")       // earlier output
 	if _, err := io.WriteString(look, "echo his-$((40+3))\n"); err != nil {
 		t.Fatal(err)
 	}

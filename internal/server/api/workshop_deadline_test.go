@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -29,7 +30,7 @@ func whileStopping(t *testing.T, c *servertest.Cluster, now time.Time, sandbox s
 	defer c.Node.Hold()()
 	enforcing.Go(func() { c.Workshops.EnforceDeadlines(t.Context(), now) })
 	for c.Node.Has(types.SandboxID(sandbox)) != agentv1.State_STATE_PAUSING {
-		time.Sleep(time.Millisecond)
+		retry.Wait(t.Context(), time.Millisecond)
 	}
 	do()
 }
