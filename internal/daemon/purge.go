@@ -28,7 +28,7 @@ func owned() []string {
 }
 
 // Purge kills every sandbox of the data directory and deletes everything that Cloister owns in it and on the host. It returns ErrConflict
-// while a daemon is running on the directory.
+// while a daemon is running on the directory, or another file system is mounted among Cloister's files.
 func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -61,6 +61,16 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 			return err
 		}
 	}
+	return d.purgeFiles(ctx, disk)
+}
+
+// purgeFiles deletes Cloister's files in the data directory. It requires that Cloister's own mounts in the node's directory are gone.
+func (d *daemon) purgeFiles(ctx context.Context, disk loopfs.Disk) error {
+	for _, name := range owned() {
+		if err := datadir.CheckNoMountsBelow(d.path(name)); err != nil {
+			return err
+		}
+	}
 	if err := disk.Purge(ctx); err != nil {
 		return err
 	}
@@ -72,10 +82,10 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 			return fmt.Errorf("remove %s: %w", name, err)
 		}
 	}
-	if err := os.Remove(datadir.LockPath(cfg.DataDir)); err != nil {
+	if err := os.Remove(datadir.LockPath(d.cfg.DataDir)); err != nil {
 		return fmt.Errorf("remove lock: %w", err)
 	}
-	_ = os.Remove(cfg.DataDir) // fails if it has other files or is a mount point
+	_ = os.Remove(d.cfg.DataDir) // fails if it has other files or is a mount point
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/installer"
@@ -120,6 +121,11 @@ func (w *worker) removeOwn(ctx context.Context) error {
 	made, err := w.createdFiles()
 	if err != nil {
 		return err
+	}
+	if slices.Contains(made, nfsUnitFile) {
+		if err := datadir.CheckNoMountsBelow(w.nfsDir()); err != nil {
+			return err
+		}
 	}
 	if err := daemon.Disband(ctx, w.cfg, w.request.Force); err != nil {
 		return err

@@ -32,7 +32,7 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.fails("cloister up --detach --replace --network-range 10.77.0.0/16", "excludes the running sandbox "+id)
 	h.ok("cloister resume; cloister sandbox exec "+id+" -- uname; cloister sandbox pause "+id, "Linux")
 	h.fails("cloister install -i hosts.ini --yes", "its node has sandboxes")
-	h.ok("cloister install -i hosts.ini --yes --ignore 'node data'", "its node has sandboxes", "server-only", "restarting")
+	h.fails("cloister install -i hosts.ini --yes --ignore 'node data'", "restarting", "no node is connected")
 	h.ok(install+" --config range.yaml; cloister sandbox resume "+id+"; cloister sandbox exec "+id+" -- uname", "Linux")
 
 	h.Write("/etc/default/cloister", "export CLOISTER_POOL_MIN=1\nCLOISTER_POOL_MAXX=2\n")
@@ -44,6 +44,10 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.ok("cloister down; test ! -e /var/lib/cloister/server; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar; cloister up --detach")
 	h.ok("cloister volume cp notes:/file -", "kept")
 
+	const mine = "/var/lib/cloister/node/volumes/mine"
+	h.ok("mkdir /mnt/nas " + mine + "; echo kept > /mnt/nas/file; mount --bind /mnt/nas " + mine)
+	h.fails("cloister down --purge --force", "a file system is mounted at "+mine)
+	h.ok("umount "+mine+"; cat /mnt/nas/file", "kept")
 	h.ok("cloister down --purge --force; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar admin.key server")
 	h.ok(install, "a server's node from before a restore", "The cluster is ready")
 }
