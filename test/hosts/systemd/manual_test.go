@@ -149,6 +149,7 @@ func (m *manual) oneHost(t *testing.T) {
 	m.find(t, "install", "cloister down").rest(h, "Cloister is ready")
 	h.ok("mkdir -p /etc/bash_completion.d; cloister down --purge --yes")
 	m.find(t, "install", "completion bash").rest(h)
+	m.find(t, "install", "cloister login").omit(t, "cloister login") // it is for macOS and Windows
 
 	h.Write("/etc/cloister.yaml", m.find(t, "configure", "# /etc/cloister.yaml").text)
 	m.find(t, "configure", "doctor --config").rest(h, "/srv/cloister")
