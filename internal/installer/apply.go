@@ -69,7 +69,8 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 		}
 	}
 	server, usable := in.contact, in.healthy(in.contact)
-	failed := in.applyServers(ctx, work, p.Gone, &out)
+	isNode := func(m Member) bool { return m.Role == RoleNode }
+	failed := in.applyServers(ctx, work, slices.DeleteFunc(slices.Clone(p.Gone), isNode), &out)
 	if usable {
 		out.Access, out.Command, out.SSH, out.Domain = server.facts.Access, CommandOf(server.facts.system()), server.sshArguments(), server.domain()
 	}
@@ -82,6 +83,9 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 		in.spareMembers(work, failed)
 	}
 	in.applyOthers(ctx, work)
+	if failed == nil && out.Stopped == "" { // last, so that the new nodes can take their sandboxes
+		in.removeMembers(ctx, slices.DeleteFunc(slices.Clone(p.Gone), func(m Member) bool { return !isNode(m) }), &out)
+	}
 	in.shareRoster(ctx, &p)
 	for _, w := range p.Hosts {
 		r := Result{Host: w.Host, Role: w.Role, Done: w.Steps, Error: in.failed[w.Host]}

@@ -35,7 +35,7 @@ func (in *Installer) applyServers(ctx context.Context, work map[string]*HostPlan
 	if !degraded {
 		restartAll()
 	}
-	if failed == nil && in.healthy(in.contact) && len(gone) > 0 {
+	if failed == nil {
 		in.removeMembers(ctx, gone, out)
 	}
 	for _, v := range joining {
@@ -105,9 +105,12 @@ func (in *Installer) joinServer(ctx context.Context, v *session, w *HostPlan) er
 
 // removeMembers removes the members that are no longer in the inventory.
 func (in *Installer) removeMembers(ctx context.Context, gone []Member, out *Outcome) {
+	if len(gone) == 0 || !in.healthy(in.contact) {
+		return
+	}
 	if _, err := in.contact.call(ctx, Request{Do: DoRemoveMembers, Settings: in.contact.settings, Members: gone}, nil); err != nil {
 		in.fail(in.contact, err)
 		return
 	}
-	in.removed, out.Removed = gone, in.uninstallColocated(ctx, gone)
+	in.removed, out.Removed = append(in.removed, gone...), append(out.Removed, in.uninstallColocated(ctx, gone)...)
 }

@@ -179,7 +179,7 @@ func fullSuites() []suite {
 		},
 		{
 			name: "install-servers", tier: tierFull, packages: []string{"test/hosts/systemd"}, weight: whole, timeout: 30 * time.Minute,
-			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster"},
+			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster", "TestInstallReplacesNode"},
 		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
 		{name: "egress", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestVMOutboundRules", "TestEgressAfterFailover"}, weight: whole, timeout: 15 * time.Minute},

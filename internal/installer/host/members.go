@@ -47,7 +47,7 @@ func (w *worker) removeMember(ctx context.Context, own *client.Client, m install
 	return nil
 }
 
-// downWait is how long a drain waits for a node that is down.
+// downWait is how long a drain waits for a node that is down, or on which no sandbox can move.
 const downWait = 30 * time.Second
 
 func drain(ctx context.Context, own *client.Client, id string, maxDown time.Duration) error {
@@ -55,11 +55,15 @@ func drain(ctx context.Context, own *client.Client, id string, maxDown time.Dura
 		return nil // a drain would wait for its first report
 	}
 	n, err := own.DrainNode(ctx, id, client.DrainNodeRequest{Reason: "removed from the inventory"})
-	for online := time.Now(); err == nil && n.Drain != nil && n.Drain.DoneAt.IsZero(); {
-		if n.State != string(types.NodeDown) {
-			online = time.Now()
-		} else if time.Since(online) > maxDown {
-			return errors.New("the node is down")
+	for progressed := time.Now(); err == nil && n.Drain != nil && n.Drain.DoneAt.IsZero(); {
+		obstacle := n.Drain.Stuck
+		if n.State == string(types.NodeDown) {
+			obstacle = "the node is down"
+		}
+		if obstacle == "" {
+			progressed = time.Now()
+		} else if time.Since(progressed) > maxDown {
+			return errors.New(obstacle)
 		}
 		if !retry.Wait(ctx, 200*time.Millisecond) {
 			return context.Cause(ctx)

@@ -163,6 +163,25 @@ func TestInstallGrowsReleasedCluster(t *testing.T) {
 	}
 }
 
+// TestInstallReplacesNode replaces the only node in one run. A sandbox that cannot move then blocks the removal of the new one.
+func TestInstallReplacesNode(t *testing.T) {
+	lab := harness.NewLab(t)
+	srv, n1, n2 := newHost(t, lab, "srv"), newHost(t, lab, "n1"), newHost(t, lab, "n2")
+	srv.Write("/root/hosts.ini", group("server", srv)+group("node", n1))
+	srv.Write("/root/all.yaml", light(lab, asYAML))
+	srv.ok(install+" --config all.yaml", "The cluster is ready")
+	id := srv.ok("cloister sandbox create --timeout 1h")
+
+	srv.Write("/root/hosts.ini", group("server", srv)+group("node", n2))
+	srv.ok(install, "draining n1", "The cluster is ready")
+	srv.ok("cloister sandbox exec "+id+" -- uname", "Linux")
+
+	srv.ok("cloister volume create data; cloister sandbox create --timeout 1h --volume data:/data")
+	n1.ok("cloister reset --yes --force")
+	srv.Write("/root/hosts.ini", group("server", srv)+group("node", n1))
+	srv.fails(install, "drain n2:", "volume")
+}
+
 // checkOrder checks which hosts, in order, have printed the progress messages that match a pattern.
 func checkOrder(t *testing.T, out, pattern, want string) {
 	t.Helper()
