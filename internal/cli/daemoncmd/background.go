@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
 
@@ -58,6 +59,11 @@ func (dc commands) startBackground(ctx context.Context, s *settings, b backgroun
 	in, err := dc.invocation(s, b.args)
 	if err != nil {
 		return err
+	}
+	if s.at.Unit == config.MainUnit {
+		for _, ignored := range (config.Host{}).IgnoredVariables() {
+			_, _ = fmt.Fprintf(dc.Err, "warning: %s: %s\n", config.VariablesFile, ignored)
+		}
 	}
 	switch {
 	case b.noService:

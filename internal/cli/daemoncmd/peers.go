@@ -33,6 +33,11 @@ func LocalState(ctx context.Context, path string) (client.LocalHost, error) {
 func WithStopReason(err error, dataDir string) error {
 	if away, ok := errors.AsType[*clientconn.UnreachableError](err); ok {
 		away.Why = discovery.WhyStopped(dataDir)
+		if main := (config.Host{}).Main(); main.DataDir == dataDir {
+			if missing, ok := errors.AsType[*command.StateError](checkDataExists(main)); ok {
+				away.Why = missing.Error()
+			}
+		}
 	}
 	return err
 }

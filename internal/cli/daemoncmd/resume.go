@@ -43,6 +43,9 @@ func (dc commands) resumeCommand() *cobra.Command {
 			_, _ = fmt.Fprintf(dc.Err, "process %d is already running on %s\n", h.PID, s.DataDir)
 			return nil
 		}
+		if err := checkDataExists(s.at); err != nil {
+			return err
+		}
 		if s.start.Command, err = resumeCommandOf(c.Context(), s); err != nil {
 			return err
 		}

@@ -69,7 +69,7 @@ func (dc commands) run(c *cobra.Command, f *startFlags) error {
 	return dc.launchForeground(c, s, &discovery.Options{Version: dc.Version, LogTo: dc.Err}, f.events)
 }
 
-// checkDataExists prevents the unit from creating a new cluster on a host whose data is missing. systemd retries the start.
+// checkDataExists prevents the unit and `resume` from creating a new cluster on a host whose data is missing. systemd retries the start.
 func checkDataExists(at config.Location) error {
 	last, err := os.ReadFile(config.LastRunFile)
 	if err != nil || at.Unit != config.MainUnit || discovery.WasLaunched(at.DataDir) {

@@ -41,7 +41,10 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.ok("cloister down; cd /var/lib/cloister; tar -cf /root/backup.tar admin.key server node/volumes; mv $PWD /var/lib/unmounted")
 	h.Reboot()
 	h.await("journalctl --boot --unit cloister", "/var/lib/cloister has no data")
-	h.ok("cloister down; test ! -e /var/lib/cloister/server; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar; cloister up --detach")
+	h.fails("cloister status", "/var/lib/cloister has no data")
+	h.fails("cloister resume", "/var/lib/cloister has no data")
+	h.ok("cloister down; test ! -e /var/lib/cloister/server; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar; cloister up --detach",
+		"warning: /etc/default/cloister: line 1: systemd ignores")
 	h.ok("cloister volume cp notes:/file -", "kept")
 
 	const mine = "/var/lib/cloister/node/volumes/mine"
