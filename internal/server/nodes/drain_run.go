@@ -148,7 +148,7 @@ func (g *drainState) stuckReason(left []types.SandboxID, alone bool) string {
 	if first == "" {
 		return ""
 	}
-	return first + "; the drain continues when another node can accept it, or use --force to kill the remaining sandboxes"
+	return first + "; the drain continues when that changes, or use --force to kill the remaining sandboxes"
 }
 
 // drainOne moves one sandbox. If that fails in a forced drain, it may kill the sandbox. It does neither once the drain is canceled.
@@ -164,7 +164,9 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) || !ns.stillDraining(node, d.StartedAt) {
 		return
 	}
-	if d.Force && (late || d.Deadline.IsZero() && isPermanent(err)) {
+	box, _ := ns.cluster.Index.Get(id) // one that has just ended has no volumes
+	permanent := isPermanent(err) || len(box.Volumes) > 0
+	if d.Force && (late || d.Deadline.IsZero() && permanent) {
 		if err := ns.sandboxes.Kill(ctx, id); err == nil {
 			ns.drains.change(node, func(g *drainState) { g.ended++; g.left--; delete(g.failed, id) })
 			return
@@ -172,7 +174,7 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	}
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox not moved", slog.String("sandbox_id", string(id)), cluster.NodeAttr(node), cluster.ErrAttr(err))
 	ns.drains.change(node, func(g *drainState) {
-		g.failed[id] = failure{reason: err.Error(), at: time.Now(), permanent: isPermanent(err)}
+		g.failed[id] = failure{reason: err.Error(), at: time.Now(), permanent: permanent}
 	})
 }
 

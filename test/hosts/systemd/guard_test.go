@@ -48,7 +48,7 @@ func TestOperatorErrorsLoseNoData(t *testing.T) {
 	h.ok("cloister volume cp notes:/file -", "kept")
 
 	const mine = "/var/lib/cloister/node/volumes/mine"
-	h.ok("mkdir /mnt/nas " + mine + "; echo kept > /mnt/nas/file; mount --bind /mnt/nas " + mine)
+	h.ok("mkdir -p /mnt/nas " + mine + "; echo kept > /mnt/nas/file; mount --bind /mnt/nas " + mine)
 	h.fails("cloister down --purge --force", "a file system is mounted at "+mine)
 	h.ok("umount "+mine+"; cat /mnt/nas/file", "kept")
 	h.ok("cloister down --purge --force; mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xf backup.tar admin.key server")
