@@ -224,6 +224,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users)})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
+	s.Volumes.SetPauser(s.Sandboxes)
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)

@@ -57,6 +57,7 @@ func serverEvents() []EventType {
 		{"volume_created", "a volume was created"},
 		{"volume_moved", "a volume was moved to another node"},
 		{"volume_recovered", "a volume was recovered on another node from its last backup"},
+		{"volume_over_quota", "a volume without a size grew past the disk quota, and a sandbox that writes to it was paused"},
 		{"volume_removed", "a volume and its files were deleted"},
 		{"network_created", "a sandbox network was created"},
 		{"network_exposed", "the exposure settings of a network were changed"},

@@ -96,6 +96,9 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 		return types.Sandbox{}, false, err
 	}
 	defer release()
+	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
+		return types.Sandbox{}, false, err
+	}
 	box, err = c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
 		var now types.Sandbox
 		now, resumed, err = c.resumeLocked(ctx, h, req, permitted)

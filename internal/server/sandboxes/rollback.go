@@ -38,6 +38,9 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 		return types.Sandbox{}, err
 	}
 	defer release()
+	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
+		return types.Sandbox{}, err
+	}
 	return c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
 		var resp *agentv1.RollbackResponse
 		err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {

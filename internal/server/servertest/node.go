@@ -59,6 +59,7 @@ type Node struct {
 	boxes        map[string]*agentv1.Sandbox
 	volumes      map[string]bool
 	whileCopying func()
+	volumeGrowth int64
 	told         *agentv1.SetNetworksRequest
 	// allocated is the sum over boxes.
 	allocated types.Resources

@@ -199,9 +199,16 @@ func (n *Node) ListVolumes(context.Context, *agentv1.ListVolumesRequest) (*agent
 	return out, n.err
 }
 
-// MeasureVolume implements agent.v1. Every volume has 1 GiB of files.
+// GrowVolumes changes the size of each volume's files.
+func (n *Node) GrowVolumes(bytes int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.volumeGrowth += bytes
+}
+
+// MeasureVolume implements agent.v1. Every volume starts with 1 GiB of files.
 func (n *Node) MeasureVolume(context.Context, *agentv1.MeasureVolumeRequest) (*agentv1.MeasureVolumeResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return &agentv1.MeasureVolumeResponse{UsedBytes: 1 << 30}, n.err
+	return &agentv1.MeasureVolumeResponse{UsedBytes: 1<<30 + n.volumeGrowth}, n.err
 }

@@ -33,6 +33,8 @@ type measurement struct {
 	project types.Project
 	// bytes are charged to the project.
 	bytes int64
+	// known means that a measurement has succeeded.
+	known bool
 	// uploaded is the running total of all uploads.
 	uploaded int64
 	due      time.Time
@@ -52,22 +54,25 @@ func (s *Manager) runMeasurements(ctx context.Context) {
 	for s.cfg.Records != nil && retry.Wait(ctx, measureTick) {
 		s.releaseMeasurements()
 		for _, v := range s.cfg.Records.Volumes() {
-			if s.isMeasured(&v) && !v.Removing && s.cluster.Nodes.IsReporting(v.Node) && ctx.Err() == nil {
-				s.measure(ctx, &v)
+			if !s.isMeasured(&v) || v.Removing || !s.cluster.Nodes.IsReporting(v.Node) || ctx.Err() != nil {
+				continue
+			}
+			if grown := s.measure(ctx, &v); grown && s.exceedsQuota(&v) {
+				s.pauseWriters(ctx, &v)
 			}
 		}
 	}
 }
 
-// measure updates a volume's charge if that is due. After a failure, the previous one remains.
-func (s *Manager) measure(ctx context.Context, v *types.Volume) {
+// measure updates a volume's charge if that is due, and reports whether the volume has grown. After a failure, the previous charge remains.
+func (s *Manager) measure(ctx context.Context, v *types.Volume) (grown bool) {
 	s.measured.mu.Lock()
 	before := s.measured.byID[v.ID]
 	s.measured.mu.Unlock()
 	begin := time.Now()
 	agent, err := s.cluster.Agent(v.Node)
 	if begin.Before(before.due) || err != nil {
-		return
+		return false
 	}
 	call, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
@@ -82,9 +87,10 @@ func (s *Manager) measure(ctx context.Context, v *types.Volume) {
 	if err == nil {
 		used := max(0, resp.GetUsedBytes()) + max(0, m.uploaded-before.uploaded) // the node may have missed concurrent uploads
 		s.cluster.Quotas.ForceChargeDisk(v.Project, used-m.bytes)
-		m.bytes = used
+		grown, m.bytes, m.known = m.known && used > m.bytes, used, true
 	}
 	s.measured.byID[v.ID] = m
+	return grown
 }
 
 // addUpload leaves an upload's bytes, which are already charged, in the quota until the volume's next measurement.

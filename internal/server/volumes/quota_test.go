@@ -12,7 +12,9 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
@@ -55,6 +57,43 @@ func TestVolumeFromBeforeTheQuotaCounts(t *testing.T) {
 		c.Cluster.Quotas.Set("", types.Quota{})
 		servertest.Advance(t, c, time.Minute, c.Node)
 		expect("without a quota", 0)
+	})
+}
+
+// TestWriterIsPausedAtTheQuota has a sandbox fill a volume that has no size.
+func TestWriterIsPausedAtTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const quota = 100 << 30
+		c := servertest.NewCluster(t, nil)
+		makeVolume(t, c, volumes.Request{Name: "old", Shared: true})
+		mount := func(readOnly bool) types.SandboxID {
+			mounts := []volumes.MountRequest{{Volume: "old", Path: "/data", ReadOnly: readOnly}}
+			return servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour, Volumes: mounts}).ID
+		}
+		writer, reader := mount(false), mount(true)
+		expect := func(when string, want agentv1.State) {
+			t.Helper()
+			servertest.Advance(t, c, 2*time.Minute, c.Node)
+			if c.Node.Has(writer) != want || c.Node.Has(reader) != agentv1.State_STATE_RUNNING {
+				t.Errorf("%s: the writer is %s and the reader %s; want %s and running", when, c.Node.Has(writer), c.Node.Has(reader), want)
+			}
+		}
+		go c.Volumes.Run(t.Context())
+		c.Cluster.Quotas.Set("", types.Quota{DiskBytes: 1})
+		expect("with a new quota that is too small", agentv1.State_STATE_RUNNING)
+		c.Cluster.Quotas.Set("", types.Quota{DiskBytes: quota})
+		c.Node.GrowVolumes(1 << 30)
+		expect("after writes within the quota", agentv1.State_STATE_RUNNING)
+		c.Node.GrowVolumes(quota)
+		expect("after writes past the quota", agentv1.State_STATE_PAUSED)
+		if _, err := c.Sandboxes.Resume(t.Context(), writer, sandboxes.ConnectRequest{Timeout: time.Hour}); !errors.Is(err, errdefs.ErrExhausted) {
+			t.Errorf("resume past the quota: %v", err)
+		}
+		c.Node.GrowVolumes(-quota)
+		expect("after files were deleted", agentv1.State_STATE_PAUSED)
+		if _, err := c.Sandboxes.Resume(t.Context(), writer, sandboxes.ConnectRequest{Timeout: time.Hour}); err != nil {
+			t.Errorf("resume within the quota: %v", err)
+		}
 	})
 }
 

@@ -38,6 +38,7 @@ type Records interface {
 type Manager struct {
 	cluster *cluster.Cluster
 	cfg     Config
+	pauser  Pauser
 
 	reports  reports
 	measured measurements
