@@ -362,7 +362,7 @@ func TestUsageSurvivesACrash(t *testing.T) {
 		servertest.Run(t, c)
 		servertest.Sleep(2 * time.Second)
 		c.Join(t, c.Node)
-		servertest.Sleep(74 * time.Second)
+		servertest.Sleep(75 * time.Second) // a second past the write at the full minute
 		all, err := c.Projects.Usage(t.Context(), types.UsageStep, time.Time{}, time.Time{})
 		sum := types.Usage{}
 		for _, u := range all {
