@@ -224,7 +224,6 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users)})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
-	s.Volumes.SetPauser(s.Sandboxes)
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
@@ -290,6 +289,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 
 // connectCallbacks gives the lower components their references to those that New creates later.
 func (s *Server) connectCallbacks() {
+	s.Volumes.SetPauser(s.Sandboxes)
 	s.Membership.UseNodes(s.Nodes)
 	s.APIKeys.UseAccessSources(s.Users.Issued, s.VMs.Issued, s.Webhooks.Issued, s.Workshops.Issued)
 }
