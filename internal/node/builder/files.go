@@ -16,7 +16,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -24,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -50,40 +50,11 @@ var hashForm = regexp.MustCompile(`^[a-z0-9-]{1,128}$`)
 // files stores the archives for COPY steps under the hash that the client provides. A complete archive has its final name. An interrupted
 // upload leaves a .part file and can be resumed.
 type files struct {
-	dir string
-
-	mu   sync.Mutex
-	busy map[string]chan struct{} // per-file write locks
+	dir   string
+	locks keylock.Set[string] // write locks, by hash
 }
 
-func newFiles(dir string) *files {
-	return &files{dir: dir, busy: map[string]chan struct{}{}}
-}
-
-// lock takes the write lock of a file.
-func (f *files) lock(ctx context.Context, hash string) (unlock func(), err error) {
-	for {
-		f.mu.Lock()
-		held := f.busy[hash]
-		if held == nil {
-			mine := make(chan struct{})
-			f.busy[hash] = mine
-			f.mu.Unlock()
-			return func() {
-				f.mu.Lock()
-				delete(f.busy, hash)
-				f.mu.Unlock()
-				close(mine)
-			}, nil
-		}
-		f.mu.Unlock()
-		select {
-		case <-held:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-}
+func newFiles(dir string) *files { return &files{dir: dir} }
 
 // PutFile stores a part of an archive. Data at offset 0 restarts the upload. A complete file is never changed.
 func (b *Builder) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*agentv1.PutFileResponse, error) {
@@ -107,7 +78,7 @@ func (f *files) put(ctx context.Context, req *agentv1.PutFileRequest) (size int6
 	case offset < 0 || len(data) > maxFilePart || offset+int64(len(data)) > maxFileBytes:
 		return 0, false, errdefs.Invalidf("%d bytes at offset %d: the limits are %d bytes per part and %d in total", len(data), offset, maxFilePart, maxFileBytes)
 	}
-	unlock, err := f.lock(ctx, hash)
+	unlock, err := f.locks.Acquire(ctx, hash)
 	if err != nil {
 		return 0, false, err
 	}

@@ -17,7 +17,9 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/cloister-dev/cloister/internal/core/cputime"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/server/quota"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
@@ -59,7 +61,7 @@ type Cluster struct {
 	VMs *VMTable
 	// Records caches the store's per-sandbox records.
 	Records *Records
-	Locks   *Locks
+	Locks   *keylock.Set[types.SandboxID]
 	Orphans *Orphans
 	// Routes is the log of route changes that proxies follow.
 	Routes *RouteLog
@@ -83,6 +85,13 @@ type Cluster struct {
 	creations  creations
 }
 
+// NewSandboxLocks returns locks whose waits fail with ErrUnavailable.
+func NewSandboxLocks() *keylock.Set[types.SandboxID] {
+	return &keylock.Set[types.SandboxID]{Busy: func(id types.SandboxID) error {
+		return errdefs.Unavailablef("timed out waiting for a move or another operation on sandbox %s; retry later", id)
+	}}
+}
+
 // lookupsPerSecond limits the node queries for unknown IDs, because any client can invent an ID.
 const lookupsPerSecond = 200
 
@@ -91,7 +100,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	c := &Cluster{
 		Log: cfg.Log, Limits: cfg.Limits, About: cfg.About, Started: time.Now(),
 		Index: newIndex(cfg.Limits.EndedFor, cfg.Limits.EndedMax), Nodes: newNodeTable(cfg.Policy, cfg.Random, cfg.Limits),
-		Records: newRecords(), Locks: NewLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
+		Records: newRecords(), Locks: NewSandboxLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
 		History: cfg.History, Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents,
 		agents: cfg.Agents, stored: cfg.Stored, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret,
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/secrets"
@@ -51,7 +52,7 @@ type binding struct {
 type Manager struct {
 	cfg     Config
 	cluster *cluster.Cluster
-	locks   *cluster.Locks
+	locks   *keylock.Set[types.SandboxID]
 	wake    chan struct{}
 
 	keysMu sync.Mutex
@@ -68,7 +69,7 @@ type Manager struct {
 // New returns a Manager with the stored bindings.
 func New(ctx context.Context, c *cluster.Cluster, cfg Config) (*Manager, error) {
 	m := &Manager{
-		cfg: cfg, cluster: c, locks: cluster.NewLocks(), wake: make(chan struct{}, 1), bindings: make(map[types.SandboxID]binding), bytes: make(map[types.Project]int),
+		cfg: cfg, cluster: c, locks: cluster.NewSandboxLocks(), wake: make(chan struct{}, 1), bindings: make(map[types.SandboxID]binding), bytes: make(map[types.Project]int),
 		due: make(map[types.SandboxID]time.Time), pushing: make(map[types.NodeID]int),
 	}
 	if cfg.Bindings == nil {

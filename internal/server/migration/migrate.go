@@ -52,7 +52,7 @@ func (t *transfer) rollbackGeneration() int64 { return t.generation() + 1 }
 func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
 	release, ok := mg.cluster.Locks.Try(id)
 	if !ok {
-		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is already being moved", id)
+		return types.Sandbox{}, errdefs.Conflictf("a move or another operation on sandbox %s is in progress; retry later", id)
 	}
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, mg.saveTimeout(id, moveDeadline))

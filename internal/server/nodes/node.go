@@ -90,7 +90,7 @@ func (ns *Manager) UpdateNode(ctx context.Context, idOrName string, change NodeC
 
 // updateSettings changes a node's settings in the store and then in the node table. The lock keeps both in the same order.
 func (ns *Manager) updateSettings(ctx context.Context, id types.NodeID, change func(*types.NodeSettings) error) (types.NodeSettings, error) {
-	release, err := ns.updating.Acquire(ctx, types.SandboxID(id))
+	release, err := ns.updating.Acquire(ctx, id)
 	if err != nil {
 		return types.NodeSettings{}, errdefs.Unavailablef("timed out waiting for another change of the node")
 	}

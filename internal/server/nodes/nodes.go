@@ -8,6 +8,8 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
 	"github.com/cloister-dev/cloister/internal/server/membership"
@@ -64,7 +66,7 @@ type Manager struct {
 	// registering is held for reading during a registration.
 	registering sync.RWMutex
 	// updating has a lock for each node whose settings are being written.
-	updating *cluster.Locks
+	updating keylock.Set[types.NodeID]
 }
 
 // New returns a node manager. It activates the stored scheduling policy, if there is one.
@@ -73,7 +75,6 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
 		egressCA: cfg.EgressCA,
-		updating: cluster.NewLocks(),
 		format:   format{records: cfg.Formats},
 	}
 	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadFormat(ctx))

@@ -210,7 +210,7 @@ func (c *Manager) PauseExpired(ctx context.Context, d Decision) error {
 func (c *Manager) runExpiry(ctx context.Context, d Decision, command func(context.Context, cluster.Handle) error) error {
 	release, ok := c.cluster.Locks.Try(d.ID)
 	if !ok {
-		return errdefs.Conflictf("sandbox %s is being moved", d.ID)
+		return errdefs.Conflictf("a move or another operation on sandbox %s is in progress", d.ID)
 	}
 	defer release()
 	box, ok := c.cluster.Index.Get(d.ID)

@@ -57,8 +57,8 @@ func (vs *Manager) lock(ctx context.Context, ref string) (v types.VM, release fu
 	if v, err = vs.findNotMoving(ctx, ref); err != nil {
 		return v, nil, err
 	}
-	if release, err = vs.updates.Acquire(ctx, types.SandboxID(v.ID)); err != nil {
-		return v, nil, err
+	if release, err = vs.updates.Acquire(ctx, v.ID); err != nil {
+		return v, nil, errdefs.Unavailablef("timed out waiting for another change of VM %s", v.Name)
 	}
 	if v, err = vs.findNotMoving(ctx, string(v.ID)); err != nil {
 		release()

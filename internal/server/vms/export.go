@@ -34,9 +34,9 @@ func (vs *Manager) requireOff(v *types.VM) error {
 
 // openDisk allows one export of a VM at a time, because each leaves a copy on the node that no quota counts. Others wait.
 func (vs *Manager) openDisk(ctx context.Context, v *types.VM) (io.ReadCloser, error) {
-	release, err := vs.exports.Acquire(ctx, types.SandboxID(v.ID))
+	release, err := vs.exports.Acquire(ctx, v.ID)
 	if err != nil {
-		return nil, err
+		return nil, errdefs.Unavailablef("timed out waiting for another export of VM %s", v.Name)
 	}
 	body, err := vs.client.request(ctx, v.Node, http.MethodPost, "/vms/"+string(v.ID)+"/disk", nil)
 	if err != nil {

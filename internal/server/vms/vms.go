@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	vmv1 "github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -54,7 +55,8 @@ type Config struct {
 
 // Manager manages the virtual machines of a cluster. It is safe for concurrent use.
 type Manager struct {
-	updates, exports *cluster.Locks
+	// updates and exports serialize these operations for each VM.
+	updates, exports keylock.Set[types.VMID]
 	*credentials
 
 	cluster *cluster.Cluster
@@ -82,8 +84,7 @@ type Manager struct {
 func New(cl *cluster.Cluster, images *vmimages.Manager, cfg Config) *Manager {
 	vs := &Manager{
 		cluster: cl, images: images, cfg: cfg, nodes: make(map[types.NodeID]*node), polls: make(map[types.NodeID]*poll),
-		updates: cluster.NewLocks(), creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool),
-		exports: cluster.NewLocks(), placed: make(map[types.VMID]placement),
+		creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool), placed: make(map[types.VMID]placement),
 		client: &nodeClient{cluster: cl, images: images, service: cfg.Service, reach: cfg.HTTPClient},
 	}
 	vs.credentials = &credentials{vms: vs, records: cfg.Records, keySecret: cfg.KeySecret, sshAddress: cfg.SSHAddress}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
@@ -37,7 +38,7 @@ type reports struct {
 	wake chan struct{}
 	all  []report
 	// applying has a lock for each volume whose report is being applied.
-	applying *cluster.Locks
+	applying keylock.Set[types.VolumeID]
 }
 
 type report struct {
@@ -98,9 +99,9 @@ func (s *Manager) Run(ctx context.Context) {
 // RecordBackup records a node's report of a volume's backup. If the volume now belongs to another node, the reporting node is told to set its
 // files aside. If the node has an outdated generation, it is sent the current one.
 func (s *Manager) RecordBackup(ctx context.Context, node types.NodeID, c *nodev1.VolumeCopy) error {
-	release, err := s.reports.applying.Acquire(ctx, types.SandboxID(c.GetVolumeId()))
+	release, err := s.reports.applying.Acquire(ctx, types.VolumeID(c.GetVolumeId()))
 	if err != nil {
-		return err
+		return errdefs.Unavailablef("timed out waiting for a backup report of volume %s", c.GetVolumeId())
 	}
 	defer release()
 	if s.isLocked(types.VolumeID(c.GetVolumeId())) { // the volume's node may be changing
@@ -134,7 +135,7 @@ func (s *Manager) RecordBackup(ctx context.Context, node types.NodeID, c *nodev1
 // awaitReport waits for the backup report that is being applied to a volume. Its command could otherwise reach the volume's next node
 // after the files. The caller holds the exclusive lock, so later reports are ignored.
 func (s *Manager) awaitReport(ctx context.Context, v *types.Volume) error {
-	release, err := s.reports.applying.Acquire(ctx, types.SandboxID(v.ID))
+	release, err := s.reports.applying.Acquire(ctx, v.ID)
 	if err != nil {
 		return errdefs.Unavailablef("timed out waiting for a backup report of volume %s", v.Name)
 	}

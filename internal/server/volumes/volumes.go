@@ -66,7 +66,7 @@ type Config struct {
 
 // New returns the volume manager of a cluster.
 func New(cl *cluster.Cluster, cfg Config) *Manager {
-	s := &Manager{cluster: cl, cfg: cfg, claims: make(map[*claim]struct{}), moving: make(map[types.VolumeID]*MoveProgress), reports: reports{wake: make(chan struct{}, 1), applying: cluster.NewLocks()}}
+	s := &Manager{cluster: cl, cfg: cfg, claims: make(map[*claim]struct{}), moving: make(map[types.VolumeID]*MoveProgress), reports: reports{wake: make(chan struct{}, 1)}}
 	s.measured.byID = make(map[types.VolumeID]measurement)
 	if cfg.Records != nil {
 		for _, v := range cfg.Records.Volumes() {

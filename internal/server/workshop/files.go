@@ -83,9 +83,9 @@ func (ws *Manager) withGuest(ctx context.Context, w *types.Workshop, p *types.Pa
 
 // countReader changes the number of transfers that use a machine. At zero, it stops a machine that is past its deadline.
 func (ws *Manager) countReader(ctx context.Context, w *types.Workshop, p *types.Participant, by int) error {
-	release, err := ws.transfers.Acquire(ctx, types.SandboxID(p.Machine))
+	release, err := ws.transfers.Acquire(ctx, p.Machine)
 	if err != nil {
-		return err
+		return errdefs.Unavailablef("timed out waiting for another file transfer of participant %s", p.ID)
 	}
 	defer release()
 	stored, _ := ws.readers.LoadAndDelete(p.Machine)

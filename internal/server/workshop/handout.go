@@ -34,9 +34,9 @@ func (ws *Manager) HandOut(ctx context.Context, ref, path string, content io.Rea
 		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md, of at most %d bytes", path, maxPath)
 	}
 	ctx = types.InProject(ctx, w.Project)
-	release, err := ws.transfers.Acquire(ctx, types.SandboxID("project/"+w.Project.String())) // limits a project to one upload
+	release, err := ws.uploads.Acquire(ctx, w.Project)
 	if err != nil {
-		return nil, err
+		return nil, errdefs.Unavailablef("timed out waiting for another upload in project %s", w.Project)
 	}
 	defer release()
 	file := types.WorkshopFile{Path: path}
@@ -109,9 +109,9 @@ func (ws *Manager) writeFile(ctx context.Context, g *guestio.Guest, f types.Work
 
 // writeMissing writes all files of a workshop to a machine that needs them. It skips a file for which a retry would not help.
 func (ws *Manager) writeMissing(ctx context.Context, workshop string, to *types.Participant, g *guestio.Guest) error {
-	release, err := ws.transfers.Acquire(ctx, types.SandboxID("files/"+to.Machine))
+	release, err := ws.deliveries.Acquire(ctx, to.Machine)
 	if err != nil {
-		return err
+		return errdefs.Unavailablef("timed out waiting for another delivery of files to participant %s", to.ID)
 	}
 	defer release()
 	w, p, err := ws.find(ctx, workshop, to.ID)

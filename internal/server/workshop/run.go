@@ -98,7 +98,7 @@ func (ws *Manager) enforce(ctx context.Context, id string, now time.Time) error 
 	case stop:
 		err = ws.stop(ctx, &w)
 	case end:
-		release, free := ws.deletions.Try(types.SandboxID(id))
+		release, free := ws.deletions.Try(id)
 		if !free {
 			return nil
 		}
@@ -223,7 +223,7 @@ func (ws *Manager) End(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	release, err := ws.deletions.Acquire(ctx, types.SandboxID(w.ID))
+	release, err := ws.deletions.Acquire(ctx, w.ID)
 	if err != nil {
 		return errdefs.Unavailablef("timed out waiting for the deletion of workshop %s", w.Name)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
@@ -64,16 +65,19 @@ type Manager struct {
 	writing sync.Mutex // serializes record updates, so that many concurrent joins do not conflict in the store
 	// readers counts the file transfers of each machine. The machine's lock in transfers guards its entry.
 	readers   sync.Map
-	transfers *cluster.Locks
+	transfers keylock.Set[string]
+	// uploads limits each project to one upload. deliveries has a lock for each machine that is receiving the files that it lacks.
+	uploads    keylock.Set[types.Project]
+	deliveries keylock.Set[string]
 	// delivering has the machines to which DeliverFiles is writing.
 	delivering sync.Map
 	// deletions has a lock for each workshop that is being deleted.
-	deletions *cluster.Locks
+	deletions keylock.Set[string]
 }
 
 // New returns the workshop manager of a cluster, and reserves quota for the free seats.
 func New(cl *cluster.Cluster, cfg Config) *Manager {
-	ws := &Manager{cluster: cl, cfg: cfg, transfers: cluster.NewLocks(), deletions: cluster.NewLocks()}
+	ws := &Manager{cluster: cl, cfg: cfg}
 	for _, w := range ws.all() {
 		_ = ws.reserve(&w) // the quota may have been lowered
 	}
