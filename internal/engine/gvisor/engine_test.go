@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -138,15 +139,22 @@ func (p testEnv) leakedResources(t *testing.T) []string {
 	return append(out, zombies(t)...)
 }
 
-// zombies returns the unreaped descendants of this process, except launchers.
+// zombies returns the unreaped descendants of this process, except launchers. A parent gets time to reap a process that has exited.
 func zombies(t *testing.T) []string {
 	t.Helper()
-	var out []string
-	for _, pid := range cgroup.Descendants(os.Getpid()) {
-		raw, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "comm"))
-		if err == nil && string(raw) != launcherName+"\n" {
-			out = append(out, "process "+strconv.Itoa(pid)+" "+string(raw))
+	for end := time.Now().Add(20 * time.Second); ; <-time.After(5 * time.Millisecond) {
+		var out []string
+		exited := false
+		for _, pid := range cgroup.Descendants(os.Getpid()) {
+			dir := filepath.Join("/proc", strconv.Itoa(pid))
+			raw, err := os.ReadFile(filepath.Join(dir, "comm"))
+			if err == nil && string(raw) != launcherName+"\n" {
+				args, _ := os.ReadFile(filepath.Join(dir, "cmdline")) // empty after the exit
+				out, exited = append(out, "process "+strconv.Itoa(pid)+" "+string(raw)), exited || len(args) == 0
+			}
+		}
+		if !exited || time.Now().After(end) {
+			return out
 		}
 	}
-	return out
 }
