@@ -23,8 +23,9 @@ const (
 
 func main() {
 	if filepath.Base(os.Args[0]) == "sleep" { // tests run this when they need an idle process
-		_ = unix.Pause()
-		return
+		for {
+			_ = unix.Pause() // the runtime's own signals interrupt it
+		}
 	}
 	if err := run(); err != nil {
 		fmt.Println("init:", err)
