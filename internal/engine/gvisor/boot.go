@@ -124,6 +124,7 @@ func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restor
 	(*controlServer.of(l)).Register(b.first)
 	(*controlServer.of(l)).Register(b.directories)
 	(*controlServer.of(l)).Register(&watching.heap)
+	(*controlServer.of(l)).Register(&Pauses{*guestKernel.of(l)})
 	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
 	shared := map[string]bool{}
 	for _, hint := range (*mountHints.of(l)).Mounts {

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/control/client"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/urpc"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 
@@ -16,16 +18,33 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
-// A sentry counts nested pauses, does not report the count, and crashes on one resume too many. The engine therefore keeps the count at 0
-// or 1, and records it in a file before and after each change. If the daemon dies in between, the file contains "unsure", which settle
+// A sentry counts nested pauses, and crashes on one resume too many. The engine therefore keeps the count at 0
+// or 1, and records it in a file before and after each change. If the daemon dies in between, the file contains "unsure", which isFrozen
 // resolves.
 const (
 	freezeStateFile = "standing"
 	stateFrozen     = "still"
 	stateUnknown    = "unsure"
 )
+
+const (
+	// callIsPaused names Pauses.IsPaused on a sentry's control socket.
+	callIsPaused = "Pauses.IsPaused"
+	// callPoll is the interval for polling whether a sentry has completed its other calls.
+	callPoll = 50 * time.Millisecond
+)
+
+// Pauses runs in the sentry. The type is exported because gVisor's control server serves it.
+type Pauses struct{ kernel *kernel.Kernel }
+
+// IsPaused reports whether the kernel is paused. Tasks that the memory watch has stopped do not count.
+func (p *Pauses) IsPaused(_ *struct{}, paused *bool) error {
+	*paused = p.kernel.IsPaused()
+	return nil
+}
 
 // Thaw implements engine.Engine.
 func (e *Engine) Thaw(ctx context.Context, id types.SandboxID) error {
@@ -75,8 +94,7 @@ func (e *Engine) thaw(ctx context.Context, g *guest) error {
 	return g.recordFreezeState("")
 }
 
-// isFrozen reports whether the guest is frozen. If the recorded state is "unsure", it pauses and resumes the guest once, which completes any
-// pause in flight. If all tasks are still stopped afterwards, the guest was frozen before.
+// isFrozen reports whether the guest is frozen. If the recorded state is "unsure", it queries the sentry.
 func (e *Engine) isFrozen(ctx context.Context, g *guest) (bool, error) {
 	raw, err := os.ReadFile(filepath.Join(g.bundle, freezeStateFile))
 	switch {
@@ -87,19 +105,51 @@ func (e *Engine) isFrozen(ctx context.Context, g *guest) (bool, error) {
 	case string(raw) == stateFrozen:
 		return true, nil
 	}
+	if err := e.awaitOtherCalls(ctx, g); err != nil {
+		return false, err
+	}
+	var frozen bool
+	if e.call(ctx, g, callIsPaused, &frozen) != nil {
+		if frozen, err = e.inferFrozen(ctx, g); err != nil {
+			return false, err
+		}
+	}
+	if !frozen {
+		return false, g.recordFreezeState("")
+	}
+	return true, g.recordFreezeState(stateFrozen)
+}
+
+// inferFrozen is for sentries of earlier releases, which lack callIsPaused. It pauses and resumes the guest once, which completes any pause
+// in flight. If all tasks are still stopped afterwards, the guest was frozen before.
+func (e *Engine) inferFrozen(ctx context.Context, g *guest) (bool, error) {
+	if err := ctx.Err(); err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), thawTimeout) // a pause without its resume would never be undone
+	defer cancel()
 	for _, method := range []string{runscboot.ContMgrPause, runscboot.ContMgrResume} {
 		if err := e.call(ctx, g, method, nil); err != nil {
 			return false, err
 		}
 	}
 	var stacks string
-	if err := e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil {
-		return false, err
+	err := e.call(ctx, g, runscboot.DebugStacks, &stacks)
+	return allStopped([]byte(stacks)), err
+}
+
+// awaitOtherCalls waits until the sentry has completed the calls that their callers abandoned. A save in flight stops all tasks, and blocks
+// pauses and resumes until it ends.
+func (e *Engine) awaitOtherCalls(ctx context.Context, g *guest) error {
+	for {
+		var stacks string
+		if err := e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil || !servesOtherCalls(stacks) {
+			return err
+		}
+		if !retry.Wait(ctx, callPoll) {
+			return fmt.Errorf("%w: the sentry is still busy with an earlier call: %w", errdefs.ErrUnavailable, ctx.Err())
+		}
 	}
-	if !allStopped([]byte(stacks)) {
-		return false, g.recordFreezeState("")
-	}
-	return true, g.recordFreezeState(stateFrozen)
 }
 
 // allStopped reports whether all tasks in a sentry's stack dump are stopped. A resumed task stays in doStop briefly, but no longer waits

@@ -94,6 +94,15 @@ func TestUnknownFreezeState(t *testing.T) {
 	if still, err := e.isFrozen(testContext(t), g); err != nil || still {
 		t.Fatalf("a running guest: got %t, %v", still, err)
 	}
+	wantPaused := func(want bool) {
+		t.Helper()
+		var reported bool
+		inferred, err := e.inferFrozen(testContext(t), g)
+		if err = errors.Join(err, e.call(testContext(t), g, callIsPaused, &reported)); err != nil || reported != want || inferred != want {
+			t.Fatalf("reported %t, inferred %t, %v; want %t", reported, inferred, err, want)
+		}
+	}
+	wantPaused(false)
 	if got := w.ask(t, "host"); got != "box-1" {
 		t.Error(got)
 	}
@@ -106,6 +115,7 @@ func TestUnknownFreezeState(t *testing.T) {
 	if still, err := e.isFrozen(testContext(t), g); err != nil || !still {
 		t.Fatalf("a frozen guest: got %t, %v", still, err)
 	}
+	wantPaused(true)
 	if err := g.recordFreezeState(stateUnknown); err != nil {
 		t.Fatal(err)
 	}
