@@ -34,6 +34,9 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 	}
 	route, known := f.awaitChange(ctx, dest, min(routeWait(u, unsent, refused), time.Until(dest.until)))
 	switch {
+	case !known && ctx.Err() == nil && errors.Is(u.err, errdefs.ErrSaving):
+		dest.until = time.Time{} // a request on an open connection waits as long
+		return dest, true, nil
 	case !known && refused && ctx.Err() == nil && !time.Now().Before(dest.until):
 		return dest, false, overdue(dest.target, types.StatePausing, u.err)
 	case !known && refused && ctx.Err() == nil:

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -91,6 +92,21 @@ func TestDialRetriedWithoutRouteUpdate(t *testing.T) {
 	r.onDial = func() { r.onDial, r.dialErr = nil, nil }
 	if res, _ := r.get(t, "/", toGuest("8000")...); res.StatusCode != http.StatusTeapot {
 		t.Errorf("%d", res.StatusCode)
+	}
+}
+
+// TestRequestWaitsForSave checks that the wait timeout does not apply while the node saves the sandbox for a fork or a snapshot.
+func TestRequestWaitsForSave(t *testing.T) {
+	r := newRig(t, func(c *Config) { c.WaitTimeout = time.Millisecond })
+	r.listen(t, testID, 8000, teapot())
+	r.dialErr = errors.Join(errdefs.ErrConflict, errdefs.ErrSaving)
+	r.onDial = func() {
+		if r.dials.Load() == 3 {
+			r.dialErr = nil
+		}
+	}
+	if res, _ := do(t, client(t), r.request(t, http.MethodPost, "/", strings.NewReader("body"), toGuest("8000")...)); res.StatusCode != http.StatusTeapot {
+		t.Errorf("status %d, want the guest's response after the save", res.StatusCode)
 	}
 }
 

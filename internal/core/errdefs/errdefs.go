@@ -27,6 +27,10 @@ var (
 // ErrOutcomeUnknown accompanies a kind if the operation may or may not have been performed. A retry could perform it twice.
 var ErrOutcomeUnknown = errors.New("outcome unknown")
 
+// ErrSaving accompanies ErrConflict while a running sandbox is stopped for a fork or a snapshot. The save has its own timeout, so a caller
+// can retry until it gets another result.
+var ErrSaving = errors.New("save in progress")
+
 // Error codes let clients distinguish errors of the same kind. They are E2B's unless noted.
 const (
 	// CodeIdempotencyMismatch means that an idempotency key was already used with a different request.

@@ -203,6 +203,8 @@ func (sv *saver) snapshotRunning(ctx context.Context, in *instance, id string, k
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
+	in.saving.Store(true)
+	defer in.saving.Store(false)
 	return sv.saveCheckpoint(ctx, in, id, engine.SaveSpec{Kind: engine.SaveKind(kind)})
 }
 

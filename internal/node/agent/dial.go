@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -63,8 +64,8 @@ func (c *otherConn) unseen() bool { return c.local }
 // sandbox stops.
 //
 // It returns ErrNotFound, with the reason, if the sandbox is not on this node or has stopped. It returns ErrConflict if the sandbox is
-// paused, pausing, resuming or migrating. If the dial fails, it returns ErrUnavailable, which wraps the dialer's error (such as
-// ECONNREFUSED).
+// paused, pausing, resuming or migrating, and with ErrSaving while a save stops it. If the dial fails, it returns ErrUnavailable, which wraps
+// the dialer's error (such as ECONNREFUSED).
 func (a *Agent) DialGuest(ctx context.Context, id types.SandboxID, port uint16) (net.Conn, error) {
 	return a.guests.dialGuest(ctx, id, port, false)
 }
@@ -87,6 +88,9 @@ func (gs *guests) dialGuest(ctx context.Context, id types.SandboxID, port uint16
 	if err != nil {
 		if _, gone := in.dialable(); gone != nil {
 			return nil, gone
+		}
+		if errors.Is(err, errdefs.ErrSaving) {
+			return nil, err
 		}
 		return nil, fmt.Errorf("dial port %d of sandbox %s: %w: %w", port, id, errdefs.ErrUnavailable, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,6 +21,8 @@ type instance struct {
 	id types.SandboxID
 	// op has capacity 1. It is the lock that an operation holds while it changes the sandbox.
 	op chan struct{}
+	// saving is set while a running sandbox is saved for a fork or a snapshot.
+	saving atomic.Bool
 
 	mu          sync.Mutex
 	rec         journal.Record // as last written to the journal

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
 )
 
 // stubLoopback makes the guest agents respond to loopback requests with a fixed text. Other requests are unaffected.
@@ -109,5 +111,45 @@ func TestDialGuestWaitsForPort(t *testing.T) {
 			t.Fatalf("a port that opens after 0.9 seconds: %v", err)
 		}
 		m.check(c.Close())
+	})
+}
+
+func TestDialGuestDuringSave(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		t := m.t
+		n := m.boot()
+		id := n.create()
+		setStopped := func(stopped bool) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.stopped = stopped
+		}
+		dial := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			c, err := n.DialGuest(ctx, id, 8000)
+			if err == nil {
+				err = c.Close()
+			}
+			return err
+		}
+		m.host.OnSave(func(types.SandboxID, engine.SaveSpec) error {
+			setStopped(true)
+			if err := dial(); !errors.Is(err, errdefs.ErrSaving) || !errors.Is(err, errdefs.ErrConflict) {
+				t.Errorf("while the guest is stopped: %v, want ErrSaving", err)
+			}
+			setStopped(false)
+			if err := dial(); err != nil {
+				t.Errorf("while the checkpoint is flushed: %v", err)
+			}
+			return nil
+		})
+		_, err := n.save(id, "snap", kindMemory)
+		m.check(err)
+		setStopped(true)
+		if err := dial(); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errdefs.ErrSaving) {
+			t.Errorf("after the save: %v, want a timeout", err)
+		}
+		setStopped(false)
 	})
 }

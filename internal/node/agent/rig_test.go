@@ -76,6 +76,7 @@ type testHost struct {
 	// loopback, if set, gets the connections that request a port on a guest's loopback.
 	loopback func(c net.Conn, r *http.Request)
 	dials    int
+	stopped  bool // the guests' network stacks do not respond, as during a save
 	// engine and saves may wrap the engine and the checkpoint store.
 	engine  func(engine.Engine) engine.Engine
 	network func(*fakeNet) network
@@ -360,8 +361,12 @@ func (m *testHost) dial(ctx context.Context, _, address string) (net.Conn, error
 	}
 	m.mu.Lock()
 	m.dials++
-	silent := m.silent
+	silent, stopped := m.silent, m.stopped
 	m.mu.Unlock()
+	if stopped {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	if !ok || !running || ap.Port() == 1 {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}

@@ -30,6 +30,7 @@ func marks() []error {
 	return []error{
 		errdefs.ErrNotFound, errdefs.ErrConflict, errdefs.ErrInvalid, errdefs.ErrExhausted, errdefs.ErrUnavailable,
 		errdefs.ErrDenied, errdefs.ErrUnsupported, syscall.ECONNREFUSED, syscall.EHOSTUNREACH, syscall.ETIMEDOUT, ErrDuplicate,
+		errdefs.ErrSaving,
 	}
 }
 
