@@ -31,7 +31,9 @@ const (
 type node struct {
 	// reachable is false if the last poll failed.
 	reachable bool
-	accel     string
+	// unpolled means that vms has only the responses to commands, because the first poll has not finished.
+	unpolled bool
+	accel    string
 	// movesRunning means that the node can send and receive running VMs. movesLive means that they keep running during the transfer.
 	movesRunning, movesLive bool
 	// keepsCPU means that it gives an arriving VM its recorded CPU features, or rejects it.
@@ -183,11 +185,11 @@ func (vs *Manager) applyResponse(ctx context.Context, id types.NodeID, w *vmv1.M
 	f := nodeVMFromWire(id, w)
 	vs.mu.Lock()
 	vs.polls[id].supersede(f.vm.ID, &f)
-	vs.countVM(&f) // even if the node is not polled yet
+	vs.countVM(&f)
 	n := vs.nodes[id]
 	if n == nil {
-		vs.mu.Unlock()
-		return
+		n = &node{reachable: true, unpolled: true, vms: map[types.VMID]nodeVM{}}
+		vs.nodes[id] = n
 	}
 	before := &node{vms: map[types.VMID]nodeVM{f.vm.ID: n.vms[f.vm.ID]}}
 	n.vms[f.vm.ID] = f
@@ -295,7 +297,7 @@ func (vs *Manager) withStatus(v types.VM) VM {
 		return unknown("the server stopped while creating the VM; remove it, unless its node still reports it")
 	case !vs.cluster.Nodes.Has(v.Node):
 		return unknown("node %s, which had the VM's disk, has left the cluster", v.Node)
-	case n == nil || !n.reachable || vs.cluster.Nodes.IsDown(v.Node):
+	case n == nil || !n.reachable || n.unpolled && n.vms[v.ID].vm.ID == "" || vs.cluster.Nodes.IsDown(v.Node):
 		return unknown("node %s is unreachable", name)
 	}
 	f, ok := n.vms[v.ID]

@@ -51,11 +51,27 @@ func TestConcurrentPollsAndResponses(t *testing.T) {
 
 // TestQuotaCountsVMOfNewNode creates a VM in the second between a node's registration and the server's first poll of it.
 func TestQuotaCountsVMOfNewNode(t *testing.T) {
-	vs := &Manager{cluster: &cluster.Cluster{Quotas: quota.NewTracker()}, cfg: Config{Records: noRecords{}}, nodes: map[types.NodeID]*node{}}
+	vs := &Manager{cluster: &cluster.Cluster{Log: slog.New(slog.DiscardHandler), Quotas: quota.NewTracker()}, cfg: Config{Records: noRecords{}}, nodes: map[types.NodeID]*node{}}
 	vs.cluster.Quotas.Set("", types.Quota{DiskBytes: 1 << 30})
 	vs.applyResponse(t.Context(), "aaaaaa", &vmv1.Machine{Id: string(types.NewVMID()), DiskBytes: 64 << 20})
 	if _, used := vs.cluster.Quotas.Of(""); used.DiskBytes != 64<<20 {
 		t.Errorf("the project uses %+v, want the VM's disk", used)
+	}
+}
+
+// TestVMOfNewNodeIsKnown checks the status and the capacity in that second.
+func TestVMOfNewNodeIsKnown(t *testing.T) {
+	c, err := cluster.New(t.Context(), cluster.Config{Log: slog.New(slog.DiscardHandler), Nodes: []types.Node{{ID: "aaaaaa"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	vs := New(c, nil, Config{Records: noRecords{}})
+	vs.applyResponse(t.Context(), "aaaaaa", &vmv1.Machine{Id: "vm1", MemoryBytes: 64 << 20, Status: &vmv1.Status{State: string(types.VMRunning)}})
+	if got := vs.Hosts().ByNode["aaaaaa"]; got.Count != 1 || got.Memory != 64<<20 {
+		t.Errorf("the scheduler sees %+v, want the VM", got)
+	}
+	if got := vs.lastKnown(&types.VM{ID: "vm1", Node: "aaaaaa"}).status; got.State != types.VMRunning {
+		t.Errorf("the VM is %+v, want it running", got)
 	}
 }
 

@@ -44,7 +44,7 @@ func (vs *Manager) relocated() []relocation {
 				continue
 			}
 			// A copy that is not part of a move is the VM itself. Otherwise the recorded node decides.
-			if home := vs.nodes[rec.Node]; !f.moving || home != nil && home.reachable && home.vms[id].vm.ID == "" {
+			if home := vs.nodes[rec.Node]; !f.moving || home != nil && home.reachable && !home.unpolled && home.vms[id].vm.ID == "" {
 				out = append(out, relocation{rec, at})
 			}
 		}
