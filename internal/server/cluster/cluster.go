@@ -54,6 +54,8 @@ type Cluster struct {
 	Started time.Time
 	// Restoring is set while the store may be older than the nodes. See package restore.
 	Restoring atomic.Bool
+	// BackupCreatedAt is the time of the backup of a pending restore. It is zero if that is unknown, and is set before requests are served.
+	BackupCreatedAt time.Time
 
 	Index *Index
 	Nodes *NodeTable

@@ -161,18 +161,21 @@ func (ms *Manager) readmit(ctx context.Context, req *clusterv1.ReadmitRequest) (
 	}
 	m := past.Member
 	kept, err := ms.admission.members.Member(ctx, m)
+	recorded := err == nil
 	switch {
 	case err != nil && !errors.Is(err, errdefs.ErrNotFound):
 		return nil, err
-	case err != nil, ms.admission.members.Denied(m, past.Serial), past.IssuedAt.Add(issueTimeMargin).Before(kept.JoinedAt):
+	case !recorded && !ms.issuedAfterBackup(past), ms.admission.members.Denied(m, past.Serial), past.IssuedAt.Add(issueTimeMargin).Before(kept.JoinedAt):
 		return nil, errdefs.Deniedf("%s is no longer a member of the cluster; join again with a new token", m)
 	}
 	chain, cert, err := ms.admission.sign(req.GetCertificateRequest(), m)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := ms.admission.members.RenewMember(ctx, m, cert.key, cert.record(), now); err != nil {
-		return nil, err
+	if recorded { // otherwise AdoptCaller creates the record, with the name that the member reports
+		if _, err := ms.admission.members.RenewMember(ctx, m, cert.key, cert.record(), now); err != nil {
+			return nil, err
+		}
 	}
 	ms.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "member readmitted", slog.String("member", m.String()), slog.Time("expires", cert.expires))
 	return &clusterv1.ReadmitResponse{

@@ -406,3 +406,36 @@ func TestReadmit(t *testing.T) {
 		t.Errorf("readmit after removal and pruning: %v", err)
 	}
 }
+
+// TestReadmitAfterRestore readmits a host without a record, whose certificate expired while the server was being restored.
+func TestReadmitAfterRestore(t *testing.T) {
+	c, n := newJoinCluster(t), newJoiningHost(t, "bbbbbb", "second")
+	if err := c.join(t, n, c.token(t, membership.TokenRequest{})); err != nil {
+		t.Fatal(err)
+	}
+	joinedAt, restored := time.Now(), newJoinCluster(t)
+	restored.Restart(t, func(cfg *server.Config) {
+		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = restored.store, restored.store, c.authority, restored.gate
+	})
+	for _, tt := range []struct {
+		name     string
+		pending  bool
+		backupAt time.Time
+		want     error
+	}{
+		{"restore finished", false, joinedAt.Add(-time.Hour), errdefs.ErrDenied},
+		{"removed before the backup", true, joinedAt.Add(time.Hour), errdefs.ErrDenied},
+		{"unknown backup time", true, time.Time{}, errdefs.ErrDenied},
+		{"joined after the backup", true, joinedAt.Add(-time.Hour), nil},
+	} {
+		restored.Server.Cluster.Restoring.Store(tt.pending)
+		restored.Server.Cluster.BackupCreatedAt = tt.backupAt
+		cert, r, err := n.identity.ReadmitRequest()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := restored.Membership.Readmit(t.Context(), &clusterv1.ReadmitRequest{Certificate: cert, CertificateRequest: r.DER}); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
+		}
+	}
+}

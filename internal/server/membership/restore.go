@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -32,4 +33,11 @@ func (ms *Manager) AdoptCaller(ctx context.Context, name, version string) error 
 	}
 	ms.cluster.Emit(ctx, memberEvent("member_joined", adopted, fmt.Sprintf("%s %s joined after the restored backup", m.Role, adopted.Name), nil))
 	return nil
+}
+
+// issuedAfterBackup reports whether a restore is pending and a certificate is newer than its backup. An older certificate without a record
+// belongs to a member that was removed before the backup.
+func (ms *Manager) issuedAfterBackup(past types.PastCertificate) bool {
+	backupAt := ms.cluster.BackupCreatedAt
+	return ms.cluster.Restoring.Load() && !backupAt.IsZero() && past.IssuedAt.Add(issueTimeMargin).After(backupAt)
 }

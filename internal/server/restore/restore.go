@@ -95,7 +95,8 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 		return nil, fmt.Errorf("check for a pending restore: %w", err)
 	}
 	text, pending := stored[markerFile]
-	_ = json.Unmarshal(text, &m.marker) // the time is only for display
+	_ = json.Unmarshal(text, &m.marker) // the time is then unknown
+	cfg.Cluster.BackupCreatedAt = m.marker.BackupCreatedAt
 	cfg.Cluster.Restoring.Store(pending)
 	return m, nil
 }
