@@ -300,3 +300,29 @@ func TestLargestUsageBatchFits(t *testing.T) {
 		t.Errorf("%d entries, the last with %d bytes; want one more, of at most %d", n, len(log.entries[n-1].Data), partBytes)
 	}
 }
+
+func TestReportsShareACommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, &memoryLog{}, nil)
+		w, _ := s.lead(t)
+		before := w.Position()
+		var reports sync.WaitGroup
+		for _, node := range []types.NodeID{"aaaaaa", "bbbbbb"} {
+			reports.Go(func() {
+				if err := w.Append(t.Context(), []history.Event{{Time: time.Now(), Type: "started", NodeID: node, Sequence: 1}}); err != nil {
+					t.Error(err)
+				}
+			})
+			s.audit(string(node))
+			<-time.After(batchDelay / 4)
+		}
+		if reports.Wait(); w.Position() != before+1 || len(s.audited(t)) != 2 {
+			t.Errorf("%d commits with the audit lines %v, want one with both", w.Position()-before, s.audited(t))
+		}
+
+		go func() { _ = w.Append(t.Context(), []history.Event{{Time: time.Now(), Type: "key_created"}}) }() // Position shows the result
+		if synctest.Wait(); w.Position() != before+2 {
+			t.Error("an event of the server waits for others")
+		}
+	})
+}

@@ -24,8 +24,9 @@ const (
 	maxQueued = 4096
 	// maxRetained is the size of the log beyond which entries are trimmed although a minority of the servers has not applied them.
 	maxRetained = 64 << 20
-	// auditDelay is how long queued audit records wait for others if no caller waits for them. It saves commits.
-	auditDelay = 20 * time.Millisecond
+	// batchDelay is how long audit records and the events of nodes wait for others. No client waits for them, and an immediate commit
+	// would compete with the response to the request that caused them.
+	batchDelay = 20 * time.Millisecond
 	// auditRetry is the delay after the queued audit records could not be committed.
 	auditRetry = time.Second
 )
@@ -58,6 +59,8 @@ type request struct {
 	events []json.RawMessage
 	usage  types.UsageBatch
 	size   int
+	// urgent means that a client may be waiting, so the request does not wait for batchDelay.
+	urgent bool
 	// position and err are set before done is closed.
 	position int64
 	err      error
@@ -108,17 +111,18 @@ func (w *Writer) Append(ctx context.Context, events []history.Event) error {
 		}
 		r := all[len(all)-1]
 		r.events, r.size = append(r.events, text), r.size+len(text)
+		r.urgent = r.urgent || events[i].Sequence == 0
 	}
 	return w.submit(ctx, all...)
 }
 
 // AddUsage is Append for usage. A batch of at most types.MaxUsageItems samples and runs fills about partBytes.
 func (w *Writer) AddUsage(ctx context.Context, batch types.UsageBatch) error {
-	return w.submit(ctx, &request{usage: batch, size: partBytes})
+	return w.submit(ctx, &request{usage: batch, size: partBytes, urgent: true})
 }
 
 // Flush is Append for the queued audit records.
-func (w *Writer) Flush(ctx context.Context) error { return w.submit(ctx, &request{}) }
+func (w *Writer) Flush(ctx context.Context) error { return w.submit(ctx, &request{urgent: true}) }
 
 func (w *Writer) submit(ctx context.Context, all ...*request) error {
 	for _, r := range all {
@@ -150,27 +154,16 @@ func (w *Writer) submit(ctx context.Context, all ...*request) error {
 // Run commits the requests and the queued audit records until ctx is done.
 func (w *Writer) Run(ctx context.Context) {
 	defer close(w.stopped)
-	var again <-chan time.Time
-	for batch := []*request(nil); ; batch = nil {
-		queued := w.follower.cfg.Audit.Queued()
-		if again != nil {
-			queued = nil
-		}
-		select {
-		case <-ctx.Done():
+	var due <-chan time.Time
+	for {
+		batch := w.gather(ctx, due)
+		if ctx.Err() != nil {
 			return
-		case r := <-w.requests:
-			batch = append(batch, r)
-		case <-queued:
-			again = time.After(auditDelay)
-			continue
-		case <-again:
 		}
-		batch = w.gather(batch)
 		err := w.commit(ctx, batch)
-		if again = nil; err != nil && ctx.Err() == nil {
+		if due = nil; err != nil && ctx.Err() == nil {
 			w.follower.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "events or audit records not replicated", slog.Any("err", err))
-			again = time.After(auditRetry)
+			due = time.After(auditRetry)
 		}
 		for _, r := range batch {
 			r.position, r.err = w.Position(), err
@@ -179,15 +172,26 @@ func (w *Writer) Run(ctx context.Context) {
 	}
 }
 
-// gather adds waiting requests to a batch until it fills an entry.
-func (w *Writer) gather(batch []*request) []*request {
-	size := 0
-	for _, r := range batch {
-		size += r.size
-	}
-	for size < partBytes && len(w.requests) > 0 {
-		r := <-w.requests
-		batch, size = append(batch, r), size+r.size
+// gather collects requests until they fill an entry, one is urgent, or the commit is due. Without due, that is batchDelay after the first
+// request or audit record.
+func (w *Writer) gather(ctx context.Context, due <-chan time.Time) (batch []*request) {
+	for size, urgent := 0, false; size < partBytes && (!urgent || len(w.requests) > 0); {
+		queued := w.follower.cfg.Audit.Queued()
+		if due != nil {
+			queued = nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due:
+			urgent = true
+		case r := <-w.requests:
+			batch, size, urgent = append(batch, r), size+r.size, urgent || r.urgent
+		case <-queued:
+		}
+		if due == nil {
+			due = time.After(batchDelay)
+		}
 	}
 	return batch
 }
