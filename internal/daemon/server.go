@@ -158,7 +158,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		Documents: func(kind string) cluster.Documents { return st.Documents(kind) },
 	}
 	if format >= store.FormatDocuments {
-		cfg.Webhooks = st.Documents(webhookDocuments)
+		cfg.Webhooks, cfg.Replicated = st.Documents(webhookDocuments), true
 	}
 	if plane.leader != nil {
 		cfg.Limits.TemplatePlacement = cmp.Or(cfg.Limits.TemplatePlacement, minTemplateCopies)

@@ -141,6 +141,8 @@ type Config struct {
 	Outbound safedial.Rules
 	// Documents returns the store for one kind of encrypted document. If it is nil, as on a node, there are no secrets and no header injection.
 	Documents func(kind string) cluster.Documents
+	// Replicated means that the store has or had several servers. It then also has the lost sandboxes.
+	Replicated bool
 	// Lookup resolves the names of egress proxies. The default is the host's resolver.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
@@ -197,7 +199,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{Webhooks: webhook.New(webhook.Config{Records: cfg.Webhooks, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
 	s.Cluster, err = cluster.New(ctx, cluster.Config{
 		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
-		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Nodes: known, Settings: wanted, CopySecret: keys.copies,
+		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Lost: cfg.lostSandboxes(), Nodes: known, Settings: wanted, CopySecret: keys.copies,
 	})
 	if err != nil {
 		return nil, err
@@ -275,6 +277,13 @@ func (cfg *Config) documents(kind string) cluster.Documents {
 	return cfg.Documents(kind)
 }
 
+func (cfg *Config) lostSandboxes() cluster.Documents {
+	if !cfg.Replicated {
+		return nil
+	}
+	return cfg.documents("lost-sandboxes")
+}
+
 // loadRestore checks for a pending restore. Otherwise it reads which nodes were online, which a backup does not record.
 func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 	s.Restore, err = restore.New(ctx, restore.Config{
@@ -301,7 +310,7 @@ const pruneEvery = time.Minute
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.Cluster.Lost.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

@@ -1,8 +1,8 @@
 // Package cluster is the server's in-memory view of nodes and sandboxes. It also has the first steps of every operation: find a sandbox,
 // and send a command to its node.
 //
-// The sandbox index is not persisted. It is rebuilt from the reports of the nodes, which are the source of truth. Commands reach nodes only
-// through agent.v1.
+// The sandbox index is rebuilt from the reports of the nodes, which are the source of truth. Only its lost sandboxes are stored, and only
+// with several servers. Commands reach nodes only through agent.v1.
 //
 // Locks serializes the operations on each sandbox, and is acquired before any mutex. Unless a comment says otherwise, no mutex in this
 // package is held during I/O or while another is acquired.
@@ -39,6 +39,8 @@ type Config struct {
 	Replicas   Replicas
 	Intents    Intents
 	Stored     Stored
+	// Lost stores the lost sandboxes. It may be nil.
+	Lost Documents
 	// Nodes are the stored node records. Settings are the administrator's settings for each node.
 	Nodes    []types.Node
 	Settings map[types.NodeID]types.NodeSettings
@@ -65,6 +67,8 @@ type Cluster struct {
 	Records *Records
 	Locks   *keylock.Set[types.SandboxID]
 	Orphans *Orphans
+	// Lost is nil unless Config.Lost is set.
+	Lost *LostRecords
 	// Routes is the log of route changes that proxies follow.
 	Routes *RouteLog
 	// Quotas tracks the quotas and usage of projects and users.
@@ -97,7 +101,7 @@ func NewSandboxLocks() *keylock.Set[types.SandboxID] {
 // lookupsPerSecond limits the node queries for unknown IDs, because any client can invent an ID.
 const lookupsPerSecond = 200
 
-// New returns a Cluster with the stored nodes and an empty index. Node reports fill the index.
+// New returns a Cluster with the stored nodes and lost sandboxes. Node reports fill the index.
 func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	c := &Cluster{
 		Log: cfg.Log, Limits: cfg.Limits, About: cfg.About, Started: time.Now(),
@@ -111,5 +115,8 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	for _, n := range cfg.Nodes {
 		c.Nodes.restore(n, cfg.Settings[n.ID], c.Started)
 	}
-	return c, c.loadRecords(ctx)
+	if err := c.loadRecords(ctx); err != nil {
+		return nil, err
+	}
+	return c, c.loadLost(ctx, cfg.Lost)
 }

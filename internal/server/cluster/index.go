@@ -14,11 +14,12 @@ import (
 // scanBatch is how many entries a scan visits before it releases the lock for writers.
 const scanBatch = 4096
 
-// Index is the in-memory index of all sandboxes. It is rebuilt from node reports and never persisted.
+// Index is the in-memory index of all sandboxes. It is rebuilt from node reports and from LostRecords.
 //
 // An update applies if it has a higher generation, or the same generation and a higher sequence number. Responses and reports may therefore
 // arrive in any order. Ended sandboxes stay for a while: failed and lost ones are listed with their reason, and deleted ones remain as
-// tombstones so that a late update cannot revive them.
+// tombstones so that a late update cannot revive them. Each argument now must have a monotonic clock reading, or a step of the wall clock
+// would evict them early.
 type Index struct {
 	endedFor time.Duration
 	endedMax int

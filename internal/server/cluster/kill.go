@@ -44,14 +44,14 @@ func (c *Cluster) PutKill(ctx context.Context, k types.KillIntent, reason, told 
 
 // Tombstone marks a sandbox as deleted, regardless of later reports from its node.
 func (c *Cluster) Tombstone(id types.SandboxID, reason string) {
-	now := time.Now().UTC()
+	now := time.Now()
 	c.Index.Change(id, now, func(e *Entry) bool {
 		e.Final, e.StateBeforeLoss = true, ""
 		if e.Sandbox.State == types.StateDeleted {
 			return true // the node's report arrived first
 		}
 		e.Sandbox.Generation++
-		e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateDeleted, reason, now
+		e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateDeleted, reason, now.UTC()
 		return true
 	})
 }

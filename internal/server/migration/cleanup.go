@@ -135,13 +135,13 @@ func (mg *Migrator) recheck(ctx context.Context, id types.SandboxID, at types.No
 	if err != nil || there {
 		return err
 	}
-	now := time.Now().UTC()
+	now := time.Now()
 	mg.cluster.Index.Change(id, now, func(e *cluster.Entry) bool {
 		if e.Sandbox.NodeID != at || e.Sandbox.State == types.StateDeleted {
 			return false
 		}
 		e.Sandbox = cluster.AsDeleted(&e.Sandbox)
-		e.Sandbox.EndedAt = now
+		e.Sandbox.EndedAt = now.UTC()
 		return true
 	})
 	return nil

@@ -40,9 +40,9 @@ func (mg *Migrator) runPendingKill(ctx context.Context, k types.KillIntent) erro
 		return err
 	}
 	// An older report must not revive the sandbox, even if this server never indexed it.
-	now := time.Now().UTC()
+	now := time.Now()
 	mg.cluster.Tombstone(k.ID, cluster.KillReason)
-	mg.cluster.Index.Apply(&cluster.Entry{Final: true, Sandbox: types.Sandbox{ID: k.ID, NodeID: k.Node, State: types.StateDeleted, Reason: cluster.KillReason, EndedAt: now}}, now)
+	mg.cluster.Index.Apply(&cluster.Entry{Final: true, Sandbox: types.Sandbox{ID: k.ID, NodeID: k.Node, State: types.StateDeleted, Reason: cluster.KillReason, EndedAt: now.UTC()}}, now)
 	if err := mg.cluster.Intents.DeleteKillIntent(ctx, k.ID); err != nil {
 		return fmt.Errorf("delete the pending kill of sandbox %s: %w", k.ID, err)
 	}

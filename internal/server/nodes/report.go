@@ -152,7 +152,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 			_, ok := t.named[id]
 			return ok || ns.cluster.Index.ReportedInEpoch(id, node, req.GetEpoch())
 		})
-		t.events = append(t.events, ns.markMissing(node, req.GetEpoch(), t.named, now.UTC())...)
+		t.events = append(t.events, ns.markMissing(node, req.GetEpoch(), t.named, now)...)
 	}
 	if err := ns.migration.RecordEnded(ctx, t.over); err != nil {
 		return nil, wire.ToConnectError(errdefs.Unavailablef("record ended sandboxes: %v", err))
@@ -161,10 +161,8 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 		ns.cluster.Nodes.MarkReported(node) // from now on, the node may be told to delete stale copies
 		ns.networks.Reported()
 	}
-	if len(t.events) > 0 {
-		if err := ns.cluster.AppendEvents(ctx, t.events); err != nil {
-			return nil, wire.ToConnectError(errdefs.Unavailablef("store %d events: %v", len(t.events), err))
-		}
+	if err := ns.storeEvents(ctx, t.events); err != nil {
+		return nil, wire.ToConnectError(err)
 	}
 	ns.cluster.CPUTime.Take(readings(req.GetUses()), now)
 	ns.sandboxes.Expiries.Busy(node, ns.cluster.OfNode(node, req.GetBusy()), now)
@@ -177,6 +175,27 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
 	return resp, nil
+}
+
+// storeEvents stores the events of a report, and the sandboxes that they show as lost. Errors: ErrUnavailable.
+func (ns *Manager) storeEvents(ctx context.Context, events []cluster.Event) error {
+	if len(events) == 0 {
+		return nil
+	}
+	if err := errors.Join(ns.cluster.AppendEvents(ctx, events), ns.cluster.Lost.Sync(ctx, lostIn(events)...)); err != nil {
+		return errdefs.Unavailablef("store %d events: %v", len(events), err)
+	}
+	return nil
+}
+
+// lostIn returns the sandboxes of the lost events.
+func lostIn(events []cluster.Event) (ids []types.SandboxID) {
+	for i := range events {
+		if events[i].Type == "lost" {
+			ids = append(ids, events[i].SandboxID)
+		}
+	}
+	return ids
 }
 
 func readings(all []*nodev1.GuestUse) []cputime.Reading {
@@ -287,12 +306,12 @@ func (ns *Manager) markMissing(node types.NodeID, epoch int64, named map[types.S
 				return false
 			}
 			e.StateBeforeLoss = ""
-			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateLost, cluster.LostReason, now
+			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateLost, cluster.LostReason, now.UTC()
 			if ns.cluster.Limits.Standalone { // it ended or moved while this control plane was not watching
 				e.Sandbox = cluster.AsDeleted(&e.Sandbox)
 				return true
 			}
-			events = append(events, cluster.Event{Time: now, Type: "lost", NodeID: node, SandboxID: id, Message: cluster.LostReason})
+			events = append(events, cluster.Event{Time: now.UTC(), Type: "lost", NodeID: node, SandboxID: id, Message: cluster.LostReason})
 			return true
 		})
 	}

@@ -81,6 +81,7 @@ func (ns *Manager) markLost(ctx context.Context, t cluster.Transition) {
 			return true
 		})
 	}
+	_ = ns.cluster.Lost.Sync(ctx, lostIn(events)...) // its own loop retries, and logs the error
 	ns.cluster.EmitAll(ctx, events)
 }
 

@@ -33,6 +33,7 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if err != nil {
 		return err
 	}
+	defer func() { _ = c.cluster.Lost.Sync(ctx, id) }() // its own loop retries, and logs the error
 	gone := c.cluster.Records.IsLostAtHome(id)
 	if err := c.cluster.WithdrawReplicas(ctx, id); err != nil { // prevent a recovery
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
