@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/lib/socket"
 )
 
 // headerTimeout limits how long a client may take to send the request headers. Bodies and responses have no limit.
@@ -44,7 +46,7 @@ func newEndpoint(name string, l net.Listener, h http.Handler) *endpoint {
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
 	return &endpoint{name: name, listener: l, server: &http.Server{
-		Handler: h, Protocols: &protocols,
+		Handler: h, Protocols: &protocols, ConnContext: socket.WithConn,
 		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: 256 << 10,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 2048, MaxReceiveBufferPerStream: 4 << 20, MaxReceiveBufferPerConnection: 16 << 20,

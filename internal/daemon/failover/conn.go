@@ -116,6 +116,9 @@ type handedConn struct {
 	once   sync.Once
 }
 
+// Unwrap returns the underlying connection.
+func (c *handedConn) Unwrap() net.Conn { return c.Conn }
+
 // Close implements net.Conn.
 func (c *handedConn) Close() error {
 	defer c.once.Do(func() { close(c.closed) })

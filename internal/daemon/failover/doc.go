@@ -5,7 +5,8 @@
 // with a quorum four times per second, and serves requests only while the last confirmation is recent. Safety does not depend on that
 // timing: the store fences the writes of a deposed leader, and members fence its commands (package rpc/leader).
 //
-// A standby forwards API requests to the leader, and splices the connections of members to it. Both wait while there is no leader.
+// A standby forwards API requests to the leader, and splices the connections of members to it. Both wait while there is no leader. No
+// server forwards or serves a write that its client has abandoned.
 //
 // Elector.mu guards the current leader and term, and is never held during I/O.
 package failover

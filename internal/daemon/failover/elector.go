@@ -70,6 +70,7 @@ type Config struct {
 // Elector runs the terms of one server, and routes requests to the leader. It is safe for concurrent use.
 type Elector struct {
 	cfg       Config
+	raftID    uint64
 	transport *http.Transport
 	forwarder http.Handler
 	// stepDowns has capacity 1 and receives the raft ID of the next leader.
@@ -82,6 +83,10 @@ type Elector struct {
 	// tenure is done when the record is replaced. requests is done at the same time, unless the leader resigned and so finishes them.
 	tenure, requests       context.Context //nolint:containedctx // the lifetime of the leader's term
 	endTenure, cutRequests context.CancelFunc
+	// failedOver is the last term whose predecessor did not step down.
+	failedOver types.Term
+	// awakeAt is when the process was last seen running, and wokeAt when it last continued after a freeze.
+	awakeAt, wokeAt time.Time
 	// term is set while this server leads.
 	term *term
 	// retiring is set when the daemon stops. ledAt is the last time at which any server was known to lead.
@@ -91,8 +96,10 @@ type Elector struct {
 }
 
 // New returns an Elector, which Run drives.
-func New(cfg Config) *Elector {
-	e := &Elector{cfg: cfg, stepDowns: make(chan uint64, 1), changed: make(chan struct{}), ledAt: time.Now()}
+func New(cfg Config) *Elector { return newElector(cfg, cfg.Peer.RaftID()) }
+
+func newElector(cfg Config, raftID uint64) *Elector {
+	e := &Elector{cfg: cfg, raftID: raftID, stepDowns: make(chan uint64, 1), changed: make(chan struct{}), ledAt: time.Now(), awakeAt: time.Now()}
 	e.transport = e.newTransport()
 	e.forwarder = e.newForwarder()
 	e.renewContexts()
@@ -146,13 +153,23 @@ func (e *Elector) Run(ctx context.Context) error {
 
 // observe applies a leader record.
 func (e *Elector) observe(ctx context.Context, l store.Leader) {
-	news := false
+	if e.setLeader(l) && !l.Resigned && l.Server != e.cfg.Peer.File.ID {
+		e.cfg.Log.InfoContext(ctx, "following the leader", slog.String("server", l.Server), slog.String("address", l.Address), slog.String("term", l.Term.String()))
+	}
+	e.announce(ctx)
+}
+
+// setLeader stores a leader record, and reports whether it is a new one.
+func (e *Elector) setLeader(l store.Leader) (changed bool) {
 	e.update(func() {
-		if news = l.Term != e.leader.Term; !news {
+		if changed = l.Term != e.leader.Term; !changed {
 			return
 		}
 		if e.endTenure(); !l.Resigned {
 			e.cutRequests()
+		}
+		if !l.Resigned && !e.leader.Resigned {
+			e.markFailover(l.Term)
 		}
 		e.leader = l
 		e.renewContexts()
@@ -160,10 +177,7 @@ func (e *Elector) observe(ctx context.Context, l store.Leader) {
 			t.end(store.ErrDeposed)
 		}
 	})
-	if news && !l.Resigned && l.Server != e.cfg.Peer.File.ID {
-		e.cfg.Log.InfoContext(ctx, "following the leader", slog.String("server", l.Server), slog.String("address", l.Address), slog.String("term", l.Term.String()))
-	}
-	e.announce(ctx)
+	return changed
 }
 
 // announce passes the leader and the servers to the tracker.
@@ -194,13 +208,13 @@ func (e *Elector) followRaft(ctx context.Context) {
 		if now := e.cfg.Peer.RaftLeader(); now != last {
 			last = now
 			e.update(func() {
-				if e.raftLeader = now; e.term != nil && now != e.cfg.Peer.RaftID() {
+				if e.raftLeader = now; e.term != nil && now != e.raftID {
 					e.term.end(store.ErrDeposed)
 				}
 			})
 		}
 		e.mu.Lock()
-		if e.hasLeader() {
+		if e.markAwake(); e.hasLeader() {
 			e.ledAt = time.Now()
 		}
 		e.mu.Unlock()
@@ -217,7 +231,7 @@ func (e *Elector) followRaft(ctx context.Context) {
 
 // followsOther reports whether another server leads. It requires mu.
 func (e *Elector) followsOther() bool {
-	return e.leader.RaftID == e.raftLeader && e.raftLeader != 0 && e.raftLeader != e.cfg.Peer.RaftID() && !e.leader.Resigned
+	return e.leader.RaftID == e.raftLeader && e.raftLeader != 0 && e.raftLeader != e.raftID && !e.leader.Resigned
 }
 
 // hasLeader requires mu.
@@ -251,8 +265,8 @@ func (e *Elector) Leader(ctx context.Context) (address string, tenure context.Co
 // campaign runs a term whenever this server is the raft leader.
 func (e *Elector) campaign(ctx context.Context) {
 	retiring := false
-	for ctx.Err() == nil && e.await(ctx, func() bool { retiring = e.retiring; return e.raftLeader == e.cfg.Peer.RaftID() }) {
-		if e.cfg.Peer.RaftLeader() != e.cfg.Peer.RaftID() { // followRaft has not noticed the last transfer yet
+	for ctx.Err() == nil && e.await(ctx, func() bool { retiring = e.retiring; return e.raftLeader == e.raftID }) {
+		if e.cfg.Peer.RaftLeader() != e.raftID { // followRaft has not noticed the last transfer yet
 			retry.Wait(ctx, raftPoll)
 			continue
 		}

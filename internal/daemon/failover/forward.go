@@ -41,16 +41,22 @@ type origin struct {
 	// root means that the request came from a server's Unix socket.
 	root bool
 	hops int
+	// term is the one whose leader the request was first forwarded to.
+	term types.Term
 }
 
 func (o origin) String() string {
-	return url.Values{"address": {o.address}, "tls": {strconv.FormatBool(o.tls)}, "root": {strconv.FormatBool(o.root)}, "hops": {strconv.Itoa(o.hops)}}.Encode()
+	return url.Values{
+		"address": {o.address}, "tls": {strconv.FormatBool(o.tls)}, "root": {strconv.FormatBool(o.root)}, "hops": {strconv.Itoa(o.hops)}, "term": {o.term.String()},
+	}.Encode()
 }
 
 func parseOrigin(text string) origin {
 	v, _ := url.ParseQuery(text) // a server wrote it
 	hops, _ := strconv.Atoi(v.Get("hops"))
-	return origin{address: v.Get("address"), tls: v.Get("tls") == "true", root: v.Get("root") == "true", hops: hops}
+	o := origin{address: v.Get("address"), tls: v.Get("tls") == "true", root: v.Get("root") == "true", hops: hops}
+	_ = o.term.UnmarshalText([]byte(v.Get("term"))) // a request without a term is not checked
+	return o
 }
 
 // Handler returns a handler that serves each request on the leader. With root, requests have the permissions of the Unix socket.
@@ -62,8 +68,8 @@ func (e *Elector) Handler(root bool) http.Handler {
 
 // destination is where a request or connection goes: this server's term, or else another server.
 type destination struct {
-	term    *term
-	address string
+	term   *term
+	leader store.Leader
 	// tenure and requests are those of the Elector.
 	tenure, requests context.Context //nolint:containedctx // the lifetime of the leader's term
 }
@@ -76,7 +82,7 @@ func (e *Elector) route(ctx context.Context, deadline time.Time, accept func(*te
 		case t != nil && t.serving() && accept(t):
 			d = destination{term: t}
 		case e.followsOther():
-			d = destination{address: e.leader.Address, tenure: e.tenure, requests: e.requests}
+			d = destination{leader: e.leader, tenure: e.tenure, requests: e.requests}
 		case t != nil && t.draining:
 			deadline = time.Now().Add(holdTimeout)
 			return false
@@ -103,6 +109,9 @@ func (e *Elector) route(ctx context.Context, deadline time.Time, accept func(*te
 
 func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) {
 	r.Header.Del(originHeader)
+	if !isRead(r) {
+		e.delayAfterFreeze(r)
+	}
 	var inFlight *int
 	accept := func(t *term) bool {
 		if !t.settled || t.draining {
@@ -118,12 +127,10 @@ func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) 
 		d, err := e.route(r.Context(), deadline, accept)
 		if d.term != nil {
 			defer e.finish(d.term, inFlight)
-			d.term.serveClient(w, r, from)
-			return
 		}
 		again := false
 		if err == nil {
-			again, err = e.forward(w, r, from, d)
+			again, err = e.deliver(w, r, from, d)
 		}
 		if err == nil {
 			return
@@ -136,6 +143,20 @@ func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) 
 			return
 		}
 	}
+}
+
+// deliver serves a request in this server's term, or forwards it. Its results are those of forward.
+func (e *Elector) deliver(w http.ResponseWriter, r *http.Request, from origin, d destination) (again bool, err error) {
+	if !isRead(r) {
+		if err := e.checkWanted(r, from); err != nil {
+			return false, err
+		}
+	}
+	if d.term == nil {
+		return e.forward(w, r, from, d)
+	}
+	d.term.serveClient(w, r, from)
+	return false, nil
 }
 
 func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
@@ -186,10 +207,13 @@ type attemptKey struct{}
 
 // forward sends a request to the leader. After an error it has written nothing, and reports whether sending it again is safe.
 func (e *Elector) forward(w http.ResponseWriter, r *http.Request, from origin, d destination) (again bool, err error) {
+	if from.hops == 0 {
+		from.term = d.leader.Term
+	}
 	if from.hops++; from.hops > maxHops {
 		return false, errNoLeader()
 	}
-	a := &attempt{from: from, address: d.address}
+	a := &attempt{from: from, address: d.leader.Address}
 	r, cancel := within(d.requests, r)
 	defer cancel()
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { a.connected.Store(true) }}
@@ -200,9 +224,9 @@ func (e *Elector) forward(w http.ResponseWriter, r *http.Request, from origin, d
 	case a.err == nil:
 		return false, nil
 	case !a.connected.Load(), isRead(r) && r.ContentLength == 0:
-		return true, errdefs.Unavailablef("the leader at %s is unreachable: %v", d.address, a.err)
+		return true, errdefs.Unavailablef("the leader at %s is unreachable: %v", d.leader.Address, a.err)
 	}
-	return false, errdefs.Unavailablef("the leader at %s failed before it responded, so the request may or may not have been applied", d.address)
+	return false, httpio.Interrupted(r, "the leader at "+d.leader.Address+" failed before it responded")
 }
 
 func (e *Elector) newForwarder() http.Handler {

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/rpc/leader"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
@@ -44,8 +45,10 @@ func (e *Elector) Serve(ctx context.Context, ln net.Listener) error {
 	requests := newConnQueue()
 	server := &http.Server{
 		Handler: http.HandlerFunc(e.serveServer), ReadHeaderTimeout: time.Minute, IdleTimeout: 10 * time.Minute,
-		ErrorLog:    slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return socket.WithConn(context.WithValue(ctx, connKey{}, c), c)
+		},
 	}
 	conns, closeConns := context.WithCancel(context.WithoutCancel(ctx))
 	var serving sync.WaitGroup
@@ -100,6 +103,9 @@ type serverConn struct {
 
 	from types.Member
 }
+
+// Unwrap returns the underlying connection.
+func (c serverConn) Unwrap() net.Conn { return c.Conn }
 
 type connKey struct{}
 
@@ -158,7 +164,7 @@ func splice(ctx context.Context, c net.Conn, d destination, dial func(context.Co
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.tenure, cancel)()
-	onward, err := dial(ctx, d.address)
+	onward, err := dial(ctx, d.leader.Address)
 	if err != nil {
 		return err
 	}

@@ -58,7 +58,11 @@ func (e *Elector) lead(ctx context.Context) (err error) {
 		return err
 	}
 	var loops sync.WaitGroup
-	e.update(func() { e.term = t })
+	e.update(func() {
+		if e.term = t; !t.store.Previous.Resigned { // the watch of the leader record may lag
+			e.markFailover(t.store.Leader.Term)
+		}
+	})
 	loops.Go(func() { e.confirm(t) })
 	if err = e.build(t); err == nil {
 		e.cfg.Log.InfoContext(ctx, "this server is now the leader", slog.String("term", t.store.Leader.Term.String()))

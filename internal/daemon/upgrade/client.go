@@ -88,7 +88,7 @@ func (e endpoint) call(ctx context.Context, method string, q url.Values, body io
 	switch resp.StatusCode {
 	case http.StatusNotFound, http.StatusNotImplemented:
 		return fmt.Errorf("%w: %s", errdefs.ErrUnsupported, reason)
-	case http.StatusServiceUnavailable:
+	case http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return errdefs.Unavailablef("%s", reason)
 	}
 	return errdefs.Conflictf("%s", reason)

@@ -79,6 +79,9 @@ func OnClose(c net.Conn, release func()) *ReleaseConn {
 	return &ReleaseConn{Conn: c, release: sync.OnceFunc(release)}
 }
 
+// Unwrap returns the underlying connection.
+func (h *ReleaseConn) Unwrap() net.Conn { return h.Conn }
+
 // Close closes the connection and calls the release function.
 func (h *ReleaseConn) Close() error {
 	defer h.release()

@@ -47,6 +47,9 @@ type ReplayConn struct {
 // Unread returns a connection that yields rest and then the data of conn. It takes ownership of rest.
 func Unread(conn net.Conn, rest []byte) *ReplayConn { return &ReplayConn{Conn: conn, rest: rest} }
 
+// Unwrap returns the underlying connection.
+func (b *ReplayConn) Unwrap() net.Conn { return b.Conn }
+
 // read waits for a client's first bytes. It returns nil if none arrive.
 func read(conn net.Conn) *ReplayConn {
 	buf := make([]byte, firstRead)

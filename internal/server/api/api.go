@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/console"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Config configures the API handler. Server, Auth and Log are required.
@@ -219,8 +220,11 @@ func (e *edge) serve(handle httpio.Handler) http.Handler {
 		case err == nil:
 		case errors.Is(cause, errRevoked):
 			op.fail(errRevoked) // the handler's own error would invite a retry
-		case errors.Is(cause, errdefs.ErrUnavailable): // the server's term has ended
-			op.fail(cause)
+		case errors.Is(cause, errdefs.ErrUnavailable), errors.Is(err, store.ErrDeposed):
+			op.fail(httpio.Interrupted(r, "this server is no longer the leader"))
+		case errors.Is(err, store.ErrUnconfirmed) && !httpio.Repeatable(r):
+			w.Header().Set(httpio.ShouldRetryHeader, "false")
+			op.fail(err)
 		default:
 			op.fail(err)
 		}

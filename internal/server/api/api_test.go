@@ -2,8 +2,10 @@ package api_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -23,6 +25,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -333,6 +336,23 @@ func TestShouldRetry(t *testing.T) {
 	check("perhaps made", create(), 504, "false", "", "")
 	cluster.Agents.Set("aaaaaa", nil)
 	check("not made", create(), 503, "true", "1", "")
+}
+
+// TestNoRetryAfterTheTermEnds ends the leader's term while a node creates a sandbox. Only an idempotency key makes a retry safe.
+func TestNoRetryAfterTheTermEnds(t *testing.T) {
+	cluster, _ := newCaller(t)
+	cluster.Node.Fail(servertest.ErrUnreachable)
+	ctx, depose := context.WithCancelCause(t.Context())
+	depose(store.ErrDeposed)
+	for key, want := range map[string]string{"": "504 false", "once": "503 true"} {
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/v2/sandboxes", strings.NewReader(`{"templateID":"base"}`))
+		r.Header.Set("X-Api-Key", cluster.Key(t))
+		r.Header.Set("Idempotency-Key", key)
+		cluster.Handler().ServeHTTP(w, r)
+		if got := fmt.Sprint(w.Code, " ", w.Header().Get("Should-Retry")); got != want {
+			t.Errorf("idempotency key %q: %s, %s; want %s", key, got, w.Body, want)
+		}
+	}
 }
 
 func TestCrossOrigin(t *testing.T) {

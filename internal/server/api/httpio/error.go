@@ -78,7 +78,8 @@ func Message(err error) string {
 	return err.Error()
 }
 
-// Fail writes an error response and returns its status. For an internal error, the client only gets the request ID.
+// Fail writes an error response and returns its status. For an internal error, the client only gets the request ID. It does not
+// replace a ShouldRetryHeader.
 func Fail(w http.ResponseWriter, err error) int {
 	status := Status(err)
 	message := err.Error()
@@ -98,7 +99,7 @@ func Fail(w http.ResponseWriter, err error) int {
 	if errdefs.CodeOf(err) == errdefs.CodeQuota { // a retry fails until a user frees some quota
 		hint = "false"
 	}
-	if hint != "" {
+	if hint != "" && w.Header().Get(ShouldRetryHeader) == "" {
 		w.Header().Set(ShouldRetryHeader, hint)
 	}
 	_ = JSON(w, status, errorBody{Code: status, Message: message, ErrorCode: errdefs.CodeOf(err)}) // a failure is always encodable
