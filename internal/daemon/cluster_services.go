@@ -58,10 +58,13 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 }
 
 // membersExpected reports whether the cluster port is needed. It always is on a launched server and on one without a node. Otherwise it is
-// needed if a valid join token or a member exists.
+// needed if a valid join token or a member exists, or if former servers must learn that this one has continued without them.
 func (s *serverRole) membersExpected(ctx context.Context) (bool, error) {
 	if !s.host.roles.Node || s.host.launched != nil {
 		return true, nil
+	}
+	if format, err := s.store.Format(ctx); err != nil || format >= store.FormatDocuments {
+		return err == nil, err
 	}
 	members, err := s.store.Members(ctx)
 	if err != nil {

@@ -43,6 +43,8 @@ type groupRole struct {
 	identity *auth.Identity
 	// proxy is the member of this host's proxy, or nil. That of its node is host.member.
 	proxy *memberRole
+	// eraChecked is closed once no reachable server was found to have a later era.
+	eraChecked chan struct{}
 
 	// ca is the cluster CA that issued identities, and caText its stored form. Only maintain changes them after the start.
 	ca         *auth.RotatingCA
@@ -52,14 +54,17 @@ type groupRole struct {
 	ringMu sync.Mutex
 }
 
-// errRemoved explains store.ErrRemoved.
-func errRemoved() error {
+// explainRemoval adds advice to store.ErrRemoved, and returns any other error unchanged.
+func explainRemoval(err error) error {
+	if !errors.Is(err, store.ErrRemoved) {
+		return err
+	}
 	return fmt.Errorf("%w: run `cloister join --role server` with a new token to add it again, or `cloister down --purge --force` to delete its data, "+
-		"which includes the cluster's secrets", store.ErrRemoved)
+		"which includes the cluster's secrets", err)
 }
 
 func (d *daemon) buildGroup(ctx context.Context) (err error) {
-	g := &groupRole{host: d, tracker: leader.Open(d.path("server", termFile), d.log)}
+	g := &groupRole{host: d, tracker: leader.Open(d.path("server", termFile), d.log), eraChecked: make(chan struct{})}
 	d.group = g
 	if g.listener, err = listenTCP(ctx, "cluster-addr", d.cfg.ClusterAddr); err != nil {
 		return err
@@ -114,7 +119,7 @@ func (g *groupRole) openStore(ctx context.Context) (err error) {
 		Config: store.Config{Dir: dir, Logger: d.log}, Listen: d.cfg.StoreAddr, Address: withPort(g.address.address(), d.cfg.StoreAddr),
 	})
 	if errors.Is(err, store.ErrRemoved) {
-		return errRemoved()
+		return explainRemoval(err)
 	}
 	if err != nil {
 		return fmt.Errorf("open store: %w", err)
@@ -210,13 +215,8 @@ func (g *groupRole) describe(s *types.Server) {
 
 func (g *groupRole) start(ctx context.Context, loops *errgroup.Group) {
 	g.files.start(ctx, loops)
-	loops.Go(func() error {
-		if err := g.peer.Run(ctx); errors.Is(err, store.ErrRemoved) {
-			return errRemoved()
-		} else { //nolint:revive // err is only in scope here
-			return err
-		}
-	})
+	loops.Go(func() error { return explainRemoval(g.peer.Run(ctx)) })
+	loops.Go(func() error { return g.watchEra(ctx) })
 	loops.Go(func() error { return g.elector.Run(ctx) })
 	loops.Go(func() error { return g.elector.Serve(ctx, g.listener) })
 	for _, run := range []func(context.Context){g.standby.Run, g.address.run, g.maintain, g.publish} {

@@ -27,6 +27,9 @@ const settlePoll = 5 * time.Millisecond
 
 // buildPlane builds the control plane for a term of this server.
 func (g *groupRole) buildPlane(ctx context.Context, term *store.Term) (*failover.Plane, error) {
+	if err := g.awaitEraCheck(ctx); err != nil {
+		return nil, err
+	}
 	d := g.host
 	all, err := servers.Describe(ctx, term.Store)
 	if err != nil {

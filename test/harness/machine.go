@@ -108,6 +108,15 @@ func (m *Machine) Again(more ...string) {
 	m.Start(slices.Concat(m.starts[len(m.starts)-1], more)...)
 }
 
+// AgainUntilExit repeats the last start of a daemon that is expected to exit, and returns its combined output and exit code.
+func (m *Machine) AgainUntilExit(ctx context.Context) (string, int) {
+	m.lab.tb.Helper()
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	last := m.starts[len(m.starts)-1]
+	return m.Run(ctx, "sh", slices.Concat([]string{"-c", `exec "$0" "$@" 2>&1`, m.binary, last[0]}, m.settings(), last[1:])...)
+}
+
 // Upgrade repeats the last start with a private copy of the binary, as if the binary had been replaced.
 func (m *Machine) Upgrade() {
 	m.lab.tb.Helper()

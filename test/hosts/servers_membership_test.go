@@ -73,11 +73,10 @@ func TestLostQuorum(t *testing.T) {
 	lost[0].Again()
 	lost[1].Again()
 	c.Wait("the node to reject the old servers", func(context.Context) bool { return len(node.LogLines("from before the cluster was restored", 1)) > 0 })
-	for _, m := range lost {
-		m.Signal(syscall.SIGKILL)
-	}
 	survivor.Again()
 	for _, m := range lost {
+		c.Wait(m.Name+" to stop", func(context.Context) bool { return len(m.LogLines("was recovered or restored without it", 1)) > 0 })
+		m.Kill()
 		out, code := joinServer(t, survivor, m, c.Token("server").Text)
 		hasAll(t, out, code, 0, "joined as server")
 		m.Again()
@@ -86,6 +85,33 @@ func TestLostQuorum(t *testing.T) {
 	c.Wait("the node to return to the survivor", func(ctx context.Context) bool { return nodeState(ctx, c, node) == "ready" })
 	awaitWork(t, lost[0], box.ID)
 	awaitSameAudit(t, c.Servers...)
+}
+
+// TestDroppedServersFormNoCluster starts two old servers after the third was recovered. The cluster has no other member that could notice.
+func TestDroppedServersFormNoCluster(t *testing.T) {
+	c := threeServers(t, harness.Shape{})
+	survivor := c.Others(c.Server)[0]
+	for _, m := range c.Servers {
+		m.Signal(syscall.SIGKILL)
+	}
+	out, code := try(t, survivor, "server", "recover")
+	hasAll(t, out, code, 0)
+	survivor.Again()
+	startOld := func() {
+		var old sync.WaitGroup
+		defer old.Wait()
+		for _, m := range c.Others(survivor) {
+			old.Go(func() {
+				out, code := m.AgainUntilExit(t.Context())
+				if code != 2 || !strings.Contains(out, "server "+survivor.Name+" was recovered") || strings.Contains(out, "is now the leader") {
+					t.Errorf("%s: exit code %d, %s", m.Name, code, out)
+				}
+			})
+		}
+	}
+	startOld()
+	survivor.Signal(syscall.SIGTERM)
+	startOld()
 }
 
 // TestServersJoinAndLeave covers concurrent, rejected and abandoned joins, a node that becomes a server, and each way to remove one.

@@ -175,7 +175,10 @@ func fullSuites() []suite {
 		},
 		{
 			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
-			tests: []string{"TestLostQuorum", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows", "TestNoRequestFailsInAHandover"},
+			tests: []string{
+				"TestLostQuorum", "TestDroppedServersFormNoCluster", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows",
+				"TestNoRequestFailsInAHandover",
+			},
 		},
 		{
 			name: "install-servers", tier: tierFull, packages: []string{"test/hosts/systemd"}, weight: whole, timeout: 30 * time.Minute,

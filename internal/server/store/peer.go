@@ -52,6 +52,8 @@ type PeerFile struct {
 	// Members is etcd's initial cluster. Only the first start of a joined server uses it.
 	Members string `json:"members,omitempty"`
 	Removed bool   `json:"removed,omitempty"`
+	// SupersededBy is the name of a server that has continued the cluster without this one. Removed is set too.
+	SupersededBy string `json:"superseded_by,omitempty"`
 }
 
 // IsReplicated reports whether the store in dir is one of several replicas.
@@ -89,7 +91,22 @@ func (f PeerFile) Write(dir string) error {
 // process.
 func (f PeerFile) markRemoved(dir string) error {
 	f.Removed = true
-	return errors.Join(ErrRemoved, f.Write(dir))
+	return errors.Join(f.removal(), f.Write(dir))
+}
+
+// removal returns ErrRemoved with its reason.
+func (f PeerFile) removal() error {
+	if f.SupersededBy == "" {
+		return ErrRemoved
+	}
+	return fmt.Errorf("%w, because server %s was recovered or restored without it", ErrRemoved, f.SupersededBy)
+}
+
+// MarkSuperseded records that another server has continued the cluster without this one, which must not start again. It returns ErrRemoved.
+func (p *Peer) MarkSuperseded(by string) error {
+	f := p.File
+	f.SupersededBy = by
+	return f.markRemoved(p.cfg.Dir)
 }
 
 // SharedFiles returns the paths, relative to the store's directory, of the secrets that every server needs before it can open its replica.
@@ -126,7 +143,7 @@ func OpenPeer(ctx context.Context, cfg PeerConfig) (*Peer, error) {
 		return nil, err
 	}
 	if file.Removed && cfg.Listen != "" {
-		return nil, ErrRemoved
+		return nil, file.removal()
 	}
 	if _, err := readMasterKey(filepath.Join(cfg.Dir, masterKeyName)); err != nil { // open would create one for an empty replica
 		return nil, err
