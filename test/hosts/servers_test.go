@@ -259,26 +259,43 @@ func TestNoRequestFailsInAHandover(t *testing.T) {
 	awaitWork(t, c.Server, box.ID)
 }
 
-// createThroughAny creates sandboxes until stop is called. Like a client with the addresses of all servers, it tries the next server if one
-// accepts no connection. Any other error fails the test.
+// createThroughAny creates and kills sandboxes until stop is called. Each lives for a few rounds, so that kills also reach a node that is
+// restarting. Like a client with the addresses of all servers, it tries the next server if one accepts no connection. Any other error fails
+// the test.
 func createThroughAny(t *testing.T, servers []*harness.Machine) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
+	turn := 0
+	send := func(what string, request func(*client.Client) error) {
+		for ctx.Err() == nil {
+			turn++
+			api := servers[turn%len(servers)].Client()
+			err := request(api)
+			if api.Close(); errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED) {
+				continue
+			} else if err != nil {
+				t.Errorf("%s %d during the upgrade: %v", what, turn, err)
+			}
+			return
+		}
+	}
 	var loop sync.WaitGroup
 	loop.Go(func() {
-		created := 0
-		for n := 0; ctx.Err() == nil; n++ {
-			api := servers[n%len(servers)].Client()
-			s, err := api.CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: 10})
-			if err == nil {
-				created++
-				_ = api.KillSandbox(t.Context(), s.ID) // its node may be restarting; the timeout kills it then
-			} else if !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ECONNREFUSED) {
-				t.Errorf("create %d during the upgrade: %v", n, err)
+		var live []string
+		for ctx.Err() == nil {
+			send("create", func(api *client.Client) error {
+				s, err := api.CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: 600})
+				if err == nil {
+					live = append(live, s.ID)
+				}
+				return err
+			})
+			if len(live) > 6 {
+				send("kill", func(api *client.Client) error { return api.KillSandbox(t.Context(), live[0]) })
+				live = live[1:]
 			}
-			api.Close()
 		}
-		t.Logf("%d creates during the upgrade", created)
+		t.Logf("%d requests during the upgrade", turn)
 	})
 	return func() { cancel(); loop.Wait() }
 }

@@ -33,12 +33,15 @@ type Handle struct {
 	Locked bool
 }
 
-// Resolve finds a live sandbox and its node. It waits for a move in progress. Errors: ErrNotFound, and ErrUnavailable, without waiting, if the
-// node is down.
+// Resolve finds a live sandbox and its node. It waits for a move in progress, and for a planned restart of the node. Errors: ErrNotFound,
+// and ErrUnavailable, without waiting, if the node is down.
 func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, error) {
 	wait, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
 	defer cancel()
 	box, err := c.awaitArrival(wait, id)
+	if err == nil && c.awaitRestart(wait, box.NodeID) {
+		box, err = c.awaitArrival(wait, id)
+	}
 	if err != nil {
 		return Handle{}, err
 	}
@@ -47,6 +50,20 @@ func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, erro
 	}
 	agent, err := c.Agent(box.NodeID)
 	return Handle{Sandbox: box, Agent: agent}, err
+}
+
+// restartWait is how long a request waits for a planned restart of a node's daemon.
+const restartWait = 10 * time.Second
+
+// awaitRestart waits for a cordoned node that has announced its shutdown and disconnected, as it does in an upgrade. It reports whether it
+// has waited.
+func (c *Cluster) awaitRestart(ctx context.Context, node types.NodeID) (waited bool) {
+	for end := time.Now().Add(restartWait); c.Nodes.isRestarting(node) && time.Now().Before(end); waited = true {
+		if _, connected := c.agents.Agent(node); connected || !retry.Wait(ctx, pollInterval) {
+			break
+		}
+	}
+	return waited
 }
 
 // awaitArrival returns a sandbox once it is not being moved. Errors: ErrNotFound, ErrUnavailable.

@@ -217,7 +217,7 @@ func (f *NodeTable) Heartbeat(id types.NodeID, epoch int64, load *agentv1.Load, 
 	if m == nil || m.epoch != epoch || epoch == 0 {
 		return false, errdefs.Conflictf("node %s: epoch %d is not its current registration; register again", id, epoch)
 	}
-	back = m.state == types.NodeDown
+	back, m.stopped = m.state == types.NodeDown, false
 	f.heartbeat(m, now)
 	if load != nil {
 		m.load = loadFromWire(load, m.load.Capacity)
@@ -235,10 +235,18 @@ func (f *NodeTable) MarkStopping(id types.NodeID) {
 	}
 }
 
+// isRestarting reports whether a cordoned node has announced its shutdown and is not down yet.
+func (f *NodeTable) isRestarting(id types.NodeID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[id]
+	return m != nil && m.stopped && m.settings.Cordoned && m.state != types.NodeDown
+}
+
 // heartbeat records a heartbeat. It requires mu.
 func (f *NodeTable) heartbeat(m *nodeEntry, now time.Time) {
 	m.lastSeen = time.Now() // needs the monotonic clock, which now has lost if it was converted to UTC
-	m.disconnected, m.stopped = false, false
+	m.disconnected = false
 	if m.epoch != 0 {
 		f.setState(m, types.NodeReady, now)
 	}

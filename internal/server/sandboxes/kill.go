@@ -12,8 +12,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
-// Kill deletes a sandbox, including a failed or lost one. If its node is down or its move is unresolved, the kill is deferred, but clients
-// see the sandbox as deleted immediately.
+// Kill deletes a sandbox, including a failed or lost one. If its node is unreachable or its move is unresolved, the kill is deferred, but
+// clients see the sandbox as deleted immediately.
 // Errors: ErrNotFound.
 func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if _, err := c.Get(ctx, id); err != nil {
@@ -50,6 +50,8 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	case errors.Is(err, errdefs.ErrNotFound):
 		c.cluster.MarkDeleted(id, "its node no longer has it")
 		return cluster.NotFound(id)
+	case errors.Is(err, errdefs.ErrUnavailable) && !c.cluster.Limits.Standalone: // the node's daemon may be restarting
+		return c.cluster.KillLater(ctx, box)
 	case err != nil:
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
 	}
