@@ -102,6 +102,9 @@ func (s *serverRole) upgradeHosts(ctx context.Context) ([]upgrade.Host, error) {
 	for i := range all.Servers {
 		one := &all.Servers[i]
 		h := upgrade.Host{ID: one.ID, Name: one.Name, Role: types.RoleServer, Version: one.Version, Leader: one.Role == servers.RoleLeader, Address: one.Address}
+		// At the start of a term, a standby has had no time to send a heartbeat.
+		settled := !one.LastSeenAt.IsZero() || time.Since(s.Cluster.Started) > servers.InheritAfter
+		h.Learner, h.Unreachable = one.Role == servers.RoleLearner, settled && one.State == servers.StateUnreachable
 		if s.host.group != nil {
 			h.Node = string(one.Node)
 		}

@@ -158,7 +158,7 @@ func TestJoinerThatDies(t *testing.T) {
 	}
 	before := versionOn(t, leader)
 	next, _ := harness.Variant(t, t.TempDir(), "c")
-	if out, code := upgradeOn(t, leader, "--to", next, "--health-timeout", "5s"); code == 0 || !strings.Contains(out, off.Name) && !strings.Contains(out, "quorum") {
+	if out, code := upgradeOn(t, leader, "--to", next); code != 6 || !strings.Contains(out, "first start or remove "+off.Name) || strings.Contains(out, "sending the binary") {
 		t.Errorf("upgrade with a server off: exit code %d, %s", code, out)
 	}
 	wantVersion(t, before, alive...)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/semver"
 
@@ -23,6 +24,9 @@ type Host struct {
 	Leader  bool   `json:"leader,omitempty"`
 	Address string `json:"address,omitempty"`
 	Node    string `json:"node,omitempty"`
+	// Learner is set for a server that does not vote. Unreachable is set for a host that does not respond.
+	Learner     bool `json:"learner,omitempty"`
+	Unreachable bool `json:"unreachable,omitempty"`
 	// Obstacle says why an Agent cannot upgrade the host, and what to do instead.
 	Obstacle string `json:"obstacle,omitempty"`
 }
@@ -70,12 +74,18 @@ type Step struct {
 	Action Action `json:"action"`
 }
 
-// Plan returns a step for each host, in Order. No member is upgraded while a server is skipped.
+// Plan returns a step for each host, in Order. A server is skipped if its restart would cost the quorum. No member is upgraded while a
+// server is skipped.
 func Plan(hosts []Host, to Binary) []Step {
 	steps := make([]Step, 0, len(hosts))
 	waiting := ""
 	for _, h := range Order(hosts) {
 		s := decide(h, to)
+		if s.Action == ActionUpgrade && s.Role == types.RoleServer {
+			if s.Obstacle = quorumObstacle(hosts, h); s.Obstacle != "" {
+				s.Action = ActionSkip
+			}
+		}
 		switch {
 		case s.Action == ActionSkip && s.Role == types.RoleServer:
 			waiting = "upgrade the server, " + s.Name + ", first"
@@ -85,6 +95,23 @@ func Plan(hosts []Host, to Binary) []Step {
 		steps = append(steps, s)
 	}
 	return steps
+}
+
+// quorumObstacle returns why a server cannot restart while others are unreachable, or "".
+func quorumObstacle(hosts []Host, server Host) string {
+	voters, missing := 0, []string(nil)
+	for _, h := range hosts {
+		if h.Role != types.RoleServer || h.Learner {
+			continue
+		}
+		if voters++; h.Unreachable {
+			missing = append(missing, h.Name)
+		}
+	}
+	if server.Learner || survivesRestart(voters, voters-1-len(missing)) {
+		return ""
+	}
+	return "its restart would cost the quorum: first start or remove " + strings.Join(missing, " and ")
 }
 
 func decide(h Host, to Binary) Step {

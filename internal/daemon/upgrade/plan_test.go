@@ -1,11 +1,18 @@
 package upgrade
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
@@ -55,5 +62,45 @@ func TestPlan(t *testing.T) {
 				t.Errorf("%s: %s: %q, want %q", name, steps[i].Host, got, want)
 			}
 		}
+	}
+}
+
+func TestPlanKeepsTheQuorum(t *testing.T) {
+	to := Binary{Version: "0.4.0", Architecture: "amd64", Digest: "new"}
+	const refused = "skip its restart would cost the quorum: first start or remove "
+	for servers, want := range map[string]string{ // v is a voter and l a learner; upper case is unreachable
+		"vvv": "upgrade", "vL": "upgrade", "vvvL": "upgrade", "lvV": "upgrade", "vvvvV": "upgrade",
+		"vvV": refused + "s2", "vvVl": refused + "s2", "vvvVV": refused + "s3 and s4",
+	} {
+		var hosts []Host
+		for i, kind := range strings.Split(servers, "") {
+			h := Host{Name: "s" + strconv.Itoa(i), Role: types.RoleServer, Version: "0.3.0", Architecture: "amd64", Learner: strings.EqualFold(kind, "l")}
+			if h.Unreachable = kind == strings.ToUpper(kind); h.Unreachable {
+				h.Obstacle = "it is not connected"
+			}
+			hosts = append(hosts, h)
+		}
+		first := Plan(hosts, to)[0]
+		if got := strings.TrimSpace(string(first.Action) + " " + first.Obstacle); got != want {
+			t.Errorf("%s: %q, want %q", servers, got, want)
+		}
+	}
+}
+
+func TestAwaitQuorumReportsWhatItWaitsFor(t *testing.T) {
+	states := []string{"unreachable", "unreachable", "syncing", "ready"}
+	var polls atomic.Int64
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(client.ServerList{Servers: []client.Server{
+			{Name: "a", Role: "leader", State: "ready"}, {Name: "b", Role: "standby", State: "ready"}, {Name: "c", Role: "standby", State: states[polls.Add(1)-1]},
+		}})
+	}))
+	defer s.Close()
+	api := client.New(s.URL, "key")
+	defer api.Close()
+	var told []string
+	err := AwaitQuorum(t.Context(), api, "b", time.Hour, func(text string) { told = append(told, text) })
+	if err != nil || len(told) != 2 || !strings.Contains(told[0], "c is unreachable") || !strings.Contains(told[1], "c is syncing") {
+		t.Errorf("messages %q, %v", told, err)
 	}
 }

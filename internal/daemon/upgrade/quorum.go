@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
@@ -9,12 +10,17 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
-// AwaitQuorum waits until the cluster keeps its quorum while the server with an ID or name restarts. Errors: ErrConflict after the timeout.
-func AwaitQuorum(ctx context.Context, api *client.Client, server string, timeout time.Duration) error {
-	for end := time.Now().Add(timeout); ; {
+// AwaitQuorum waits until the cluster keeps its quorum while the server with an ID or name restarts. It calls notify with each new reason
+// to wait. Errors: ErrConflict after the timeout.
+func AwaitQuorum(ctx context.Context, api *client.Client, server string, timeout time.Duration, notify func(text string)) error {
+	for end, last := time.Now().Add(timeout), ""; ; {
 		all, err := api.ListServers(ctx)
 		if err == nil {
 			err = checkQuorum(all, server)
+		}
+		if err != nil && err.Error() != last {
+			last = err.Error()
+			notify("waiting: " + last)
 		}
 		if err == nil || time.Now().After(end) || !retry.Wait(ctx, pollInterval) {
 			return err
@@ -22,10 +28,9 @@ func AwaitQuorum(ctx context.Context, api *client.Client, server string, timeout
 	}
 }
 
-// checkQuorum returns ErrConflict if the other ready voters are no majority. With fewer than three voters they never are, and the restart
-// interrupts the API like that of a single server.
+// checkQuorum returns ErrConflict if the other ready voters cannot do without a server.
 func checkQuorum(all client.ServerList, server string) error {
-	voters, others := 0, 0
+	voters, others, unready := 0, 0, []string(nil)
 	for _, s := range all.Servers {
 		restarts := s.ID == server || s.Name == server
 		if s.Role == "learner" && restarts {
@@ -36,10 +41,16 @@ func checkQuorum(all client.ServerList, server string) error {
 		}
 		if voters++; !restarts && s.State == "ready" {
 			others++
+		} else if !restarts {
+			unready = append(unready, s.Name+" is "+s.State)
 		}
 	}
-	if voters < 3 || others > voters/2 {
+	if survivesRestart(voters, others) {
 		return nil
 	}
-	return errdefs.Conflictf("its restart would cost the quorum, because only %d of the other %d voters are ready: start or remove the others; see `cloister server ls`", others, voters-1)
+	return errdefs.Conflictf("its restart would cost the quorum, because %s: see `cloister server ls`", strings.Join(unready, " and "))
 }
+
+// survivesRestart reports whether the other ready voters are a majority. With fewer than three voters they never are, and the restart
+// interrupts the API like that of a single server.
+func survivesRestart(voters, others int) bool { return voters < 3 || others > voters/2 }

@@ -61,8 +61,14 @@ func (rl Relay) list(r *http.Request) (any, error) {
 	return hosts, errors.Join(err, queries.Wait())
 }
 
-// describe adds what a host's agent reports, or the reason why it does not respond.
+// describe adds what a host's agent reports, or the reason why it does not respond. It does not wait for a host that is known to be
+// unreachable.
 func (rl Relay) describe(ctx context.Context, h *Host) {
+	const notConnected = "it is not connected: run the command again when it is back"
+	if h.Unreachable {
+		h.Obstacle = notConnected
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	var st Status
@@ -72,7 +78,7 @@ func (rl Relay) describe(ctx context.Context, h *Host) {
 	case errors.Is(err, errdefs.ErrUnsupported):
 		h.Obstacle = "its version cannot receive a binary: replace its binary and restart it, or use `cloister install`"
 	case errors.Is(err, errdefs.ErrUnavailable):
-		h.Obstacle = "it is not connected: run the command again when it is back"
+		h.Obstacle, h.Unreachable = notConnected, true
 	default:
 		h.Obstacle = "it cannot report its state: " + err.Error()
 	}

@@ -146,7 +146,7 @@ func (r *Rollout) awaitQuorum(ctx context.Context, h Host) error {
 	}
 	api := localAPI(r.DataDir)
 	defer api.Close()
-	return AwaitQuorum(ctx, api, h.ID, r.Timeout)
+	return AwaitQuorum(ctx, api, h.ID, r.Timeout, func(text string) { r.Notify(h, text) })
 }
 
 func (r *Rollout) send(ctx context.Context, h Host, req request) error {

@@ -72,7 +72,7 @@ func (w *worker) awaitQuorum(ctx context.Context) error {
 		return err
 	}
 	w.progress("waiting until the other servers have a quorum")
-	return upgrade.AwaitQuorum(ctx, own, w.peer().ID, w.request.HealthTimeout)
+	return upgrade.AwaitQuorum(ctx, own, w.peer().ID, w.request.HealthTimeout, w.progress)
 }
 
 // joinAsServer stops the daemon for a join. If the join fails, a node starts again.
