@@ -19,9 +19,14 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// request sends an empty JSON object to a URL, and returns the response with its body.
+// request sends a request, and returns the response with its body. A POST has an empty JSON object. A GET has no body, or a standby could
+// not repeat it.
 func request(ctx context.Context, h *http.Client, method, url string, header http.Header) (*http.Response, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader("{}"))
+	var content io.Reader
+	if method == http.MethodPost {
+		content = strings.NewReader("{}")
+	}
+	req, err := http.NewRequestWithContext(ctx, method, url, content)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,11 +104,13 @@ func TestFiveServers(t *testing.T) {
 	c := threeServers(t, harness.Shape{Nodes: 1})
 	c.AddServer("server4")
 	c.AddServer("server5")
+	pinnedSandbox(t, c, "", c.Nodes[0]) // fetches the template, whose two copies may be on the servers that fail
 	for range 2 {
 		c.Leader().Signal(syscall.SIGKILL)
 	}
-	leader := c.Leader()
+	c.Leader()
 	pinnedSandbox(t, c, "", c.Nodes[0])
+	leader := c.Leader()
 	leader.Signal(syscall.SIGKILL)
 	survivor := c.Servers[slices.IndexFunc(c.Servers, (*harness.Machine).Running)]
 	resp, body, err := request(t.Context(), survivor.HTTP(), http.MethodGet, "http://127.0.0.1:3000/v1/nodes", http.Header{"X-Api-Key": {c.AdminKey()}}) //nolint:bodyclose // by request
