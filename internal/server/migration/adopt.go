@@ -1,11 +1,13 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,9 +21,12 @@ import (
 
 // adoptUnrecorded adopts a copy on a node that no record names, if the recorded node does not have the sandbox. That happens when the store is
 // restored from a backup older than a move. It waits while the recorded node is offline or a replica record exists, unless the
-// restored record is older than the copy.
+// restored record is older than the copy. During a restore it does not wait with a running copy, because that is never a stale one.
 func (mg *Migrator) adoptUnrecorded(ctx context.Context, claimed *types.Sandbox) error {
 	home := mg.cluster.HomeOf(claimed.ID)
+	if mg.cluster.Restoring.Load() && claimed.State == types.StateRunning && mg.isSilent(home) {
+		return mg.adoptFromSilent(ctx, claimed)
+	}
 	if r, copied := mg.cluster.Records.Replica(claimed.ID); copied {
 		if !mg.cluster.Restoring.Load() || claimed.Generation <= r.Generation || !mg.cluster.Records.IsLostAtHome(claimed.ID) {
 			return nil
@@ -45,6 +50,60 @@ func (mg *Migrator) adoptUnrecorded(ctx context.Context, claimed *types.Sandbox)
 	mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "the only copy of a sandbox is on a node that no record names; adopting it", slog.String("sandbox_id", string(claimed.ID)),
 		cluster.NodeAttr(claimed.NodeID), slog.Int64("generation", claimed.Generation))
 	return mg.cluster.CommitPlacement(ctx, types.Placement{ID: claimed.ID, Node: claimed.NodeID, Generation: claimed.Generation})
+}
+
+// isSilent reports whether a node is in the cluster and not ready.
+func (mg *Migrator) isSilent(node types.NodeID) bool {
+	return mg.cluster.Nodes.Has(node) && !mg.cluster.Nodes.IsReady(node)
+}
+
+// adoptFromSilent adopts a copy that is newer than the restored records, without asking the recorded node. It requires the sandbox's lock.
+func (mg *Migrator) adoptFromSilent(ctx context.Context, claimed *types.Sandbox) error {
+	if r, copied := mg.cluster.Records.Replica(claimed.ID); copied && claimed.Generation <= r.Generation {
+		return nil
+	}
+	if err := mg.cluster.WithdrawReplicas(ctx, claimed.ID); err != nil {
+		return err
+	}
+	mg.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "a sandbox has moved since the backup; adopting it", slog.String("sandbox_id", string(claimed.ID)),
+		cluster.NodeAttr(claimed.NodeID), slog.Int64("generation", claimed.Generation))
+	next := types.Placement{ID: claimed.ID, Node: claimed.NodeID, Generation: claimed.Generation}
+	next.AddStale(mg.cluster.HomeOf(claimed.ID))
+	return mg.cluster.CommitPlacement(ctx, next)
+}
+
+// MovedFromSilent returns the newest running or paused copy of each sandbox that the records place on a silent node, and that another node
+// has. A paused copy is stale if the silent node has recovered the sandbox.
+func (mg *Migrator) MovedFromSilent() (out []types.Sandbox) {
+	for id, copies := range mg.cluster.Orphans.BySandbox() {
+		var at *types.Placement
+		if p, ok := mg.cluster.Records.Placement(id); ok {
+			at = &p
+		}
+		box := slices.MaxFunc(copies, func(a, b cluster.Orphan) int { return cmp.Compare(a.Sandbox.Generation, b.Sandbox.Generation) }).Sandbox
+		settled := box.State == types.StateRunning || box.State == types.StatePaused
+		if settled && mg.isSilent(mg.cluster.HomeOf(id)) && !mg.cluster.Records.KillPending(id) && mg.evaluate(at, &box, copies) == verdictClaim {
+			out = append(out, box)
+		}
+	}
+	return out
+}
+
+// AdoptMoved adopts the copies of MovedFromSilent. The caller must have confirmed that the silent nodes are lost.
+func (mg *Migrator) AdoptMoved(ctx context.Context) error {
+	for _, box := range mg.MovedFromSilent() {
+		release, err := mg.cluster.Locks.Acquire(ctx, box.ID)
+		if err != nil {
+			return err
+		}
+		if mg.isSilent(mg.cluster.HomeOf(box.ID)) { // otherwise the reconciler has adopted it, or can ask that node
+			err = mg.adoptFromSilent(ctx, &box)
+		}
+		if release(); err != nil {
+			return fmt.Errorf("adopt sandbox %s: %w", box.ID, err)
+		}
+	}
+	return nil
 }
 
 // UnrecordedReplicas maps each replica that may be the only copy of a sandbox, and has no record, to a node that has it.

@@ -159,8 +159,8 @@ func (m *Manager) requireServer() error {
 	return nil
 }
 
-// Finish ends a pending restore, and deletes the snapshots without a record. Errors: ErrConflict if a difference is at risk and force
-// is not set.
+// Finish ends a pending restore. It adopts the sandboxes that have moved from silent nodes, and deletes the snapshots without a record.
+// Errors: ErrConflict if a difference is at risk and force is not set.
 func (m *Manager) Finish(ctx context.Context, force bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -171,6 +171,9 @@ func (m *Manager) Finish(ctx context.Context, force bool) error {
 	if i := slices.IndexFunc(st.Differences, func(d Difference) bool { return d.AtRisk }); i >= 0 && !force {
 		d := st.Differences[i]
 		return errdefs.Conflictf("finishing can delete data that is newer than the backup, such as that of %s %s: see `cloister restore status`", d.Kind, d.ID)
+	}
+	if err := m.cfg.Migration.AdoptMoved(ctx); err != nil { // before an older replica can be recovered
+		return fmt.Errorf("finish the restore: %w", err)
 	}
 	if err := m.cfg.Documents.Delete(ctx, markerFile); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)

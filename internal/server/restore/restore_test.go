@@ -314,3 +314,63 @@ func TestPrefixesAreNotGivenTwice(t *testing.T) {
 		}
 	})
 }
+
+// movedFromALostNode restores a backup from before a sandbox was paused on node a and then moved to node c. Node a stays silent.
+func (f *fixture) movedFromALostNode(resumed bool) types.SandboxID {
+	ctx := f.t.Context()
+	box, record := f.pausedWithReplica()
+	f.join(f.c)
+	_, _, err := f.Sandboxes.Connect(ctx, box.ID, servertest.HourConnect())
+	f.check(err)
+	f.Server.Cluster.Nodes.SetSettings(f.b.ID, types.NodeSettings{Cordoned: true})
+	_, err = f.Migration.Move(ctx, box.ID)
+	f.check(err)
+	f.wait(3*time.Second, f.a, f.b, f.c)
+	if f.stop(); !resumed {
+		servertest.MustPause(f.t, f.Cluster, box.ID)
+	}
+	f.check(errors.Join(f.Decided.ChangePlacement(ctx, box.ID, func(*types.Placement) bool { return false }), f.Decided.CreateReplica(ctx, record)))
+	f.restore(f.b, f.c)
+	f.wait(20*time.Second, f.b, f.c)
+	return box.ID
+}
+
+func (f *fixture) wantOnlyOn(id types.SandboxID, node *servertest.Node, want types.SandboxState) {
+	f.t.Helper()
+	if got, err := f.Sandboxes.Get(f.t.Context(), id); err != nil || got.NodeID != node.ID || got.State != want {
+		f.t.Errorf("the sandbox is %s on %s, %v; want %s on %s", got.State, got.NodeID, err, want, node.ID)
+	}
+	for _, other := range []*servertest.Node{f.a, f.b, f.c} {
+		if other != node && other.Has(id) != agentv1.State_STATE_UNSPECIFIED {
+			f.t.Errorf("the sandbox is also %s on %s", other.Has(id), other.ID)
+		}
+	}
+}
+
+func TestRunningSandboxMovedFromASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		id := f.movedFromALostNode(true)
+		f.wantOnlyOn(id, f.c, types.StateRunning)
+		f.check(f.Restore.Finish(t.Context(), true))
+		f.wait(time.Minute, f.b, f.c)
+		f.join(f.a)
+		f.wait(10*time.Second, f.a, f.b, f.c)
+		f.wantOnlyOn(id, f.c, types.StateRunning)
+	})
+}
+
+// TestPausedSandboxMovedFromASilentNode needs a confirmation, because the silent node may have recovered and resumed the sandbox since.
+func TestPausedSandboxMovedFromASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		id := f.movedFromALostNode(false)
+		f.wantDifferences("node aaaaaa", "sandbox "+string(id))
+		if _, _, err := f.Sandboxes.Connect(t.Context(), id, servertest.HourConnect()); !errors.Is(err, errdefs.ErrUnavailable) {
+			t.Errorf("resume before the restore is finished: %v, want ErrUnavailable", err)
+		}
+		f.check(f.Restore.Finish(t.Context(), true))
+		f.wait(time.Minute, f.b, f.c)
+		f.wantOnlyOn(id, f.c, types.StatePaused)
+	})
+}

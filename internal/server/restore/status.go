@@ -52,7 +52,7 @@ func (m *Manager) Status(ctx context.Context) (Status, error) {
 		if err := errors.Join(riskErr, ownerErr, missingErr); err != nil {
 			return Status{}, err
 		}
-		st.BackupCreatedAt, st.Differences = m.marker.BackupCreatedAt, slices.Concat(st.Differences, risks, owners, missing)
+		st.BackupCreatedAt, st.Differences = m.marker.BackupCreatedAt, slices.Concat(st.Differences, risks, owners, missing, m.moved())
 	}
 	slices.SortFunc(st.Differences, func(a, b Difference) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Node, b.Node))
@@ -80,6 +80,16 @@ func (m *Manager) atRisk(ctx context.Context) ([]Difference, error) {
 		add("replica", id, node, "this copy of a paused sandbox will be deleted: recover the sandbox with `cloister restore adopt ID`")
 	}
 	return out, errors.Join(err, replicaErr)
+}
+
+// moved returns the sandboxes that are not listed yet, because their recorded node may have a newer copy.
+func (m *Manager) moved() (out []Difference) {
+	c := m.cfg.Cluster
+	for _, box := range m.cfg.Migration.MovedFromSilent() {
+		advice := fmt.Sprintf("has moved from node %s since the backup: it appears when that node reconnects or is removed, or after `cloister restore finish`", c.Nodes.NameOf(c.HomeOf(box.ID)))
+		out = append(out, Difference{Kind: "sandbox", ID: string(box.ID), Node: c.Nodes.NameOf(box.NodeID), Advice: advice})
+	}
+	return out
 }
 
 // describeSnapshot returns what a node knows about a snapshot.
