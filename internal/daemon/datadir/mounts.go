@@ -7,9 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/moby/sys/mountinfo"
-
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/mounttable"
 )
 
 // CheckNoMountsBelow returns ErrConflict if a file system is mounted below a directory. Deleting the directory would delete its files too.
@@ -21,7 +20,7 @@ func CheckNoMountsBelow(dir string) error {
 	if err != nil {
 		return err
 	}
-	mounts, err := mountinfo.GetMounts(nil)
+	mounts, err := mounttable.Visible()
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)
 	}

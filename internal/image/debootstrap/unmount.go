@@ -9,12 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/mounttable"
 )
 
 // UnmountBelow unmounts everything below dir and verifies the result, so that deleting dir cannot affect other file systems.
 func UnmountBelow(dir string) error {
-	for range 2 {
-		mounts, err := mountinfo.GetMounts(nil)
+	for range 8 { // an unmount can uncover other mounts
+		mounts, err := mounttable.Visible()
 		if err != nil {
 			return fmt.Errorf("read mounts: %w", err)
 		}
