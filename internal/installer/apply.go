@@ -171,12 +171,21 @@ func (in *Installer) apply(ctx context.Context, v *session, r Request) (a Respon
 // SmokeTest runs the smoke test on the server, which creates a sandbox on each node.
 func (in *Installer) SmokeTest(ctx context.Context) ([]preflight.Finding, error) {
 	a, err := in.contact.call(ctx, in.request(in.contact, Request{Do: DoSmoke}), nil)
-	for i, f := range a.Findings {
-		if f.Detail == smoke.NotReconnected && in.find(strings.TrimPrefix(f.Check, "node ")) != nil { // a node of the inventory must work
-			a.Findings[i].Level = preflight.LevelFail
+	in.rateUntested(a.Findings)
+	return a.Findings, err
+}
+
+// rateUntested sets the level of the nodes that the smoke test could not reach. A selected host of the inventory must work. Any other node
+// is not part of this installation, and gets a warning.
+func (in *Installer) rateUntested(found []preflight.Finding) {
+	for i, f := range found {
+		if f.Detail != smoke.NotReconnected && f.Detail != smoke.NotConnected {
+			continue
+		}
+		if found[i].Level = preflight.LevelWarn; in.find(strings.TrimPrefix(f.Check, "node ")) != nil {
+			found[i].Level = preflight.LevelFail
 		}
 	}
-	return a.Findings, err
 }
 
 // tokens creates one join token for the nodes and one for the proxies, with as many uses as there are joining hosts.

@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/installer/inventory"
+	"github.com/cloister-dev/cloister/internal/installer/smoke"
 	"github.com/cloister-dev/cloister/internal/installer/sshexec"
 	"github.com/cloister-dev/cloister/internal/installer/sshexec/sshtest"
 )
@@ -181,5 +183,22 @@ func TestFiftyHosts(t *testing.T) {
 	t.Logf("%d hosts used %d MiB", machines, peak>>20)
 	if out.Failed() || len(out.Hosts) != machines || peak > most {
 		t.Errorf("%d MiB, %+v", peak>>20, out.Hosts)
+	}
+}
+
+// A dead node fails the installation only if it is one of the selected hosts.
+func TestLevelOfDeadNodes(t *testing.T) {
+	in := &Installer{sessions: []*session{{host: &inventory.Host{Name: "listed"}}}}
+	found := []preflight.Finding{
+		{Check: "node listed", Level: preflight.LevelFail, Detail: smoke.NotConnected},
+		{Check: "node listed", Level: preflight.LevelWarn, Detail: smoke.NotReconnected},
+		{Check: "node other", Level: preflight.LevelFail, Detail: "cannot create a sandbox"},
+		{Check: "node other", Level: preflight.LevelFail, Detail: smoke.NotConnected},
+	}
+	in.rateUntested(found)
+	for i, want := range []preflight.Level{preflight.LevelFail, preflight.LevelFail, preflight.LevelFail, preflight.LevelWarn} {
+		if found[i].Level != want {
+			t.Errorf("got %+v, want %v", found[i], want)
+		}
 	}
 }

@@ -73,7 +73,7 @@ func Run(ctx context.Context, cn *clientconn.Conn, notify func(step string)) ([]
 	return append(out, tryNodes(ctx, cn, nodes, servers, proxies)...), ctx.Err()
 }
 
-// tryNodes tests the nodes concurrently, except those that a restore has left behind.
+// tryNodes tests the nodes concurrently, except those that are down or that a restore has left behind.
 func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, servers []client.Server, proxies []client.Proxy) []preflight.Finding {
 	stale := StaleNodes(ctx, cn.API)
 	found := make([]preflight.Finding, len(nodes))
@@ -89,15 +89,39 @@ func tryNodes(ctx context.Context, cn *clientconn.Conn, nodes []client.Node, ser
 			found[i].Remedy = "run a node on its host again or, to abandon its data, run `" + found[i].Remedy + "`"
 		case stale[n.ID]:
 			found[i].Detail, found[i].Remedy = NotReconnected, "start it or, if it is lost, run `"+found[i].Remedy+"`"
+		case isDown(*n):
+			found[i] = notConnected(n)
 		default:
-			trying.Go(func() { found[i] = tryNode(ctx, cn, n, proxies) })
+			trying.Go(func() {
+				if found[i] = tryNode(ctx, cn, n, proxies); found[i].Level == preflight.LevelFail && isSilent(ctx, cn, n.ID) {
+					found[i] = notConnected(n)
+				}
+			})
 		}
 	}
 	trying.Wait()
-	if !slices.ContainsFunc(found, func(f preflight.Finding) bool { return f.Level != preflight.LevelWarn }) {
+	if !slices.ContainsFunc(found, func(f preflight.Finding) bool { return f.Level != preflight.LevelWarn && f.Detail != NotConnected }) {
 		return slices.Concat(found, []preflight.Finding{failed("nodes", "no node is connected, so no sandbox can run", "see `cloister node ls`")})
 	}
 	return found
+}
+
+func isDown(n client.Node) bool { return n.State == "down" }
+
+// isSilent reports whether the server misses the heartbeats of a node.
+func isSilent(ctx context.Context, cn *clientconn.Conn, id string) bool {
+	nodes, _ := RetryBusy(ctx, cn.API.ListNodes) // after an error, the caller reports its own
+	return slices.ContainsFunc(nodes, func(n client.Node) bool { return n.ID == id && (isDown(n) || n.State == "suspect") })
+}
+
+// allDown reports whether the cluster has nodes, and all of them are down.
+func allDown(ctx context.Context, cn *clientconn.Conn) bool {
+	nodes, _ := cn.API.ListNodes(ctx) // the caller retries
+	return len(nodes) > 0 && len(slices.DeleteFunc(nodes, isDown)) == 0
+}
+
+func notConnected(n *client.Node) preflight.Finding {
+	return failed("node "+n.Name, NotConnected, "run `cloister status` on it or, if it is lost, run `cloister node rm "+n.ID+"`")
 }
 
 // awaitNodes returns the nodes once all that have joined report to the server, or after firstReportTimeout.
@@ -221,7 +245,7 @@ func awaitTemplate(ctx context.Context, cn *clientconn.Conn, started time.Time, 
 		switch {
 		case err == nil:
 			return "", cn.API.KillSandbox(ctx, s.ID)
-		case ready && !b.FinishedAt.IsZero() && time.Since(began) > rebuildTime:
+		case ready && !b.FinishedAt.IsZero() && time.Since(began) > rebuildTime, allDown(ctx, cn):
 			return "", nil // the test of each node reports the cause
 		case !ready && b.State == client.BuildFailed && b.FinishedAt.After(since) && b.CreatedAt.After(started):
 			return b.Error, nil
@@ -300,8 +324,8 @@ func checkProxies(ctx context.Context, s client.Sandbox, proxies []client.Proxy)
 	hc := &http.Client{Transport: client.NewTransport()}
 	defer hc.CloseIdleConnections()
 	for _, p := range proxies {
-		if p.ID == "local" || p.Address == "" {
-			continue // already tested, or its address is unknown
+		if p.ID == "local" || p.Address == "" || p.State != "ready" {
+			continue // already tested, its address is unknown, or it has its own finding
 		}
 		if err := checkHealth(ctx, fmt.Sprintf("%s/sandbox/%s/49983", strings.TrimSuffix(p.Address, "/"), s.ID), hc.Do); err != nil {
 			return fmt.Errorf("port through proxy %s: %w", p.Name, err)

@@ -61,6 +61,38 @@ func TestFailsIfNoNodeIsLeft(t *testing.T) {
 	}
 }
 
+// Without a connected node, no template can be built. The test must name the nodes instead of waiting for one.
+func TestDisconnectedNodes(t *testing.T) {
+	cn := answer(t, map[string]any{
+		"/v1/status": client.Status{}, "/v1/proxies": []client.Proxy{}, "/v1/nodes": []client.Node{{ID: "aaaaaa", Name: "a", State: "down"}},
+	})
+	found, err := Run(t.Context(), cn, func(step string) {
+		if strings.HasPrefix(step, "waiting") {
+			t.Fatalf("unexpected step %q", step)
+		}
+	})
+	if err != nil || len(found) != 2 || found[0].Detail != NotConnected || found[0].Level != preflight.LevelFail || !strings.Contains(found[1].Detail, "no node is connected") {
+		t.Errorf("got %+v, %v; want the node, and that none is connected", found, err)
+	}
+}
+
+// The server needs some seconds to notice that a node has died.
+func TestNodeThatJustDied(t *testing.T) {
+	cn := answer(t, map[string]any{"/v1/nodes": []client.Node{{ID: "aaaaaa", Name: "a", State: "suspect"}}})
+	if found := tryNodes(t.Context(), cn, []client.Node{{ID: "aaaaaa", Name: "a", State: "ready"}}, nil, nil); found[0].Detail != NotConnected {
+		t.Errorf("got %+v, want %q", found, NotConnected)
+	}
+}
+
+// A proxy that is down has its own finding, and must not also fail the test of every node.
+func TestSkipsSilentProxy(t *testing.T) {
+	s := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(s.Close)
+	if err := checkProxies(t.Context(), client.Sandbox{ID: "a"}, []client.Proxy{{Name: "p", State: "silent", Address: s.URL}}); err != nil {
+		t.Error(err)
+	}
+}
+
 // lateNodes is a node list that is empty on the first request.
 type lateNodes struct{ asked int }
 
