@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,8 +50,8 @@ type Job struct {
 	AddressChanges bool `json:"address_changes,omitempty"`
 
 	// Previous is the version that a rollback restores. Saved has the contents of its settings files, or nil for a missing file.
-	Previous string            `json:"previous"`
-	Saved    map[string][]byte `json:"saved"`
+	Previous string           `json:"previous"`
+	Saved    durable.Contents `json:"saved"`
 
 	lock *os.File
 }
@@ -77,14 +76,11 @@ func (j *Job) save(settings []string) error {
 	if !running {
 		return errdefs.Conflictf("no daemon is running on %s", j.DataDir)
 	}
-	j.Previous, j.Saved = holder.Version, make(map[string][]byte)
-	for _, name := range settings {
-		text, err := os.ReadFile(name) //nolint:gosec // the host's own settings
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("save the settings: %w", err)
-		}
-		j.Saved[name] = text
+	saved, err := durable.ReadContents(settings...)
+	if err != nil {
+		return fmt.Errorf("save the settings: %w", err)
 	}
+	j.Previous, j.Saved = holder.Version, saved
 	if err := saveRunning(holder.PID, j.previousBinary()); err != nil {
 		return fmt.Errorf("save the running binary: %w", err)
 	}
@@ -96,17 +92,7 @@ func (j *Job) Cancel() error { return errors.Join(j.restore(), j.lock.Close()) }
 
 // restore puts the saved binary and settings back.
 func (j *Job) restore() error {
-	errs := []error{durable.Move(j.previousBinary(), j.Binary)}
-	for name, text := range j.Saved {
-		now, err := os.ReadFile(name) //nolint:gosec // the host's own settings
-		switch {
-		case text == nil && err == nil:
-			errs = append(errs, os.Remove(name))
-		case text != nil && !bytes.Equal(now, text):
-			errs = append(errs, durable.Write(name, text, 0o600))
-		}
-	}
-	return errors.Join(errs...)
+	return errors.Join(durable.Move(j.previousBinary(), j.Binary), j.Saved.Restore())
 }
 
 // Start hands the job and the lock to a supervisor, which runs this process's binary in its own session. After an error, the job is canceled.

@@ -49,6 +49,8 @@ func (w *worker) apply(ctx context.Context) (installer.Response, error) {
 	run := w.runSteps
 	if w.request.HealthTimeout > 0 {
 		run = w.upgradeWith
+	} else if reconfigures(w.request.Steps) {
+		run = w.reconfigure
 	}
 	if err := run(ctx, w.request.Steps); err != nil {
 		return installer.Response{}, err
@@ -93,6 +95,9 @@ func (w *worker) install() error {
 	return w.place(installer.BinaryPath, source, 0o755)
 }
 
+// partialSuffix marks a file that place is still writing.
+const partialSuffix = ".new"
+
 // place writes a file atomically, and records that the installer created it.
 func (w *worker) place(name string, from io.Reader, mode os.FileMode) error {
 	if err := w.recordFile(name); err != nil {
@@ -101,7 +106,7 @@ func (w *worker) place(name string, from io.Reader, mode os.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil { //nolint:gosec // a system directory
 		return err
 	}
-	next := name + ".new"
+	next := name + partialSuffix
 	f, err := os.OpenFile(next, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, mode) //nolint:gosec // one of three files of ours
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/daemon"
-	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/installer"
@@ -39,14 +38,10 @@ func (w *worker) upgradeWith(ctx context.Context, steps []string) error {
 	if w.request.Colocated && !w.installed() { // its node, which has the same binary, is upgraded later
 		steps = slices.Insert(steps, 0, installer.StepProgram)
 	}
-	settings := []string{w.settingsFile()}
-	if !slices.Contains(steps, installer.StepServer) { // the server's new address also applies after a rollback
-		settings = append(settings, join.ChoicesPath(w.cfg.DataDir))
-	}
 	if err := backUpForeign(installer.BinaryPath); err != nil { // a rollback would overwrite it
 		return err
 	}
-	if err := job.Prepare(settings...); err != nil {
+	if err := job.Prepare(w.settingsFiles(steps)...); err != nil {
 		return err
 	}
 	if err := w.runSteps(ctx, steps); err != nil {
