@@ -24,7 +24,10 @@ import (
 
 // owned returns the entries of a data directory that belong to Cloister. A purge leaves all others.
 func owned() []string {
-	return []string{"node", "server", join.StagingDir, join.ReplacedDir, join.IdentityDir, discovery.File, config.StartFile, upgrade.Dir, backup.StagingDir, backup.ReplacedDir, "start.sock", "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1"}
+	return []string{
+		"node", "server", join.StagingDir, join.ReplacedDir, join.IdentityDir, discovery.File, config.StartFile, upgrade.Dir, backup.StagingDir, backup.ReplacedDir,
+		config.BundleDir, config.BundleDir + ".new", "start.sock", "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1",
+	}
 }
 
 // Purge kills every sandbox of the data directory and deletes everything that Cloister owns in it and on the host. It returns ErrConflict

@@ -45,7 +45,7 @@ func (f *installFlags) complete(settings map[string]any, b *installer.Bundle) {
 		if !ok {
 			data = config.Default().DataDir
 		}
-		settings[baseSources] = []string{"oci:" + filepath.Join(data, sandboxes.BundleDir, bundle.Template(0))}
+		settings[baseSources] = []string{"oci:" + filepath.Join(data, config.BundleDir, bundle.Template(0))}
 	}
 }
 

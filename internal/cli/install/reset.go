@@ -19,7 +19,7 @@ func (ic commands) resetCommand() *cobra.Command {
 		Use:   "reset [-i hosts.ini]",
 		Short: "Uninstall Cloister from this host or an inventory's hosts",
 		Long: "Remove a host from its cluster, delete the sandboxes, data, service, settings and binary that\n" +
-			"`cloister install` set up, and verify that nothing remains.\n\n" +
+			"`cloister install` or `cloister restore` set up, and verify that nothing remains.\n\n" +
 			"As with `cloister leave`, a node with sandboxes or a server that other hosts depend on is not reset,\n" +
 			"unless you pass --force. With an inventory, the servers are reset last.",
 		Example: "  sudo cloister reset\n  cloister reset -i hosts.ini --yes",
@@ -74,6 +74,6 @@ func resetRows(w io.Writer, failed map[string]string, left map[string][]string) 
 		command.Row(w, name, failed[name])
 	}
 	for _, name := range slices.Sorted(maps.Keys(left)) {
-		command.Row(w, name, "not deleted, because Cloister did not create it: "+strings.Join(left[name], ", "))
+		command.Row(w, name, "not deleted, because Cloister did not write it: "+strings.Join(left[name], ", "))
 	}
 }

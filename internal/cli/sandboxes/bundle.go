@@ -226,7 +226,7 @@ func (tc templateCommands) bundleImport() *cobra.Command {
 			if signer == "" {
 				return &command.UsageError{Err: errors.New("--signed-by KEY is required, because anyone can sign a bundle; `bundle create` prints the key")}
 			}
-			into := filepath.Join(tc.Target.DataDir, BundleDir)
+			into := filepath.Join(tc.Target.DataDir, config.BundleDir)
 			m, _, err := ReadBundle(args[0], signer, into)
 			if err != nil {
 				return err
@@ -242,6 +242,3 @@ func (tc templateCommands) bundleImport() *cobra.Command {
 	SignerFlag(c, &signer)
 	return c
 }
-
-// BundleDir is the subdirectory of the data directory where a bundle is extracted.
-const BundleDir = "bundle"

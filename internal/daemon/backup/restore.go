@@ -117,10 +117,7 @@ func (r *Restored) placeHostFiles(staged, aside, dataDir string) error {
 			return nil
 		case errors.Is(err, fs.ErrNotExist) && r.DataDir == dataDir:
 			r.HostFiles = append(r.HostFiles, target)
-			if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil { //nolint:gosec // like /etc; the file has its own mode
-				return err
-			}
-			return durable.Write(target, want, info.Mode().Perm())
+			return createHostFile(dataDir, target, want, info.Mode().Perm())
 		}
 		if r.Skipped == nil {
 			r.Skipped = map[string]string{}

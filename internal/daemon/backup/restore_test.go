@@ -82,6 +82,34 @@ func TestRestoreAfterLoss(t *testing.T) {
 	}
 }
 
+// An uninstallation deletes what a restore has created outside the data directory, unless the operator has changed it since.
+func TestRemoveRestoredFiles(t *testing.T) {
+	t.Parallel()
+	dir, etc := filepath.Join(t.TempDir(), "data"), t.TempDir()
+	s, stop := openServer(t, dir)
+	passphraseFile, renewed, existing := etc+"/cloister/secret/passphrase", etc+"/tls/cert.pem", etc+"/existing"
+	s.HostFiles = []string{passphraseFile, renewed, existing}
+	for _, path := range s.HostFiles {
+		writeFile(t, path, "old")
+	}
+	content := create(t, s, false)
+	stop()
+	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(etc+"/cloister"), os.RemoveAll(etc+"/tls")); err != nil {
+		t.Fatal(err)
+	}
+	must(restore(t.Context(), content, backup.RestoreOptions{DataDir: dir}))(t)
+	writeFile(t, renewed, "new")
+
+	if changed := must(backup.RemoveRestoredFiles(dir))(t); !slices.Equal(changed, []string{renewed}) {
+		t.Errorf("changed files: %q, want %s", changed, renewed)
+	}
+	for path, want := range map[string]bool{etc + "/cloister": false, dir + "/restored.json": false, renewed: true, existing: true} {
+		if _, err := os.Stat(path); (err == nil) != want {
+			t.Errorf("%s: %v, want it to exist: %t", path, err, want)
+		}
+	}
+}
+
 // TestBackupOfABusyServer checks that the records, the audit log and the history of a backup agree while all three are written.
 func TestBackupOfABusyServer(t *testing.T) {
 	t.Parallel()

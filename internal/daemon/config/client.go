@@ -2,6 +2,9 @@ package config
 
 import "strings"
 
+// BundleDir is the subdirectory of the data directory where a bundle is extracted.
+const BundleDir = "bundle"
+
 // Client contains the environment settings of a command that connects to a running daemon.
 type Client struct {
 	// DataDir is the data directory of the local daemon, which contains its Unix socket.

@@ -119,6 +119,11 @@ func sibling(binary, suffix string) string {
 	return filepath.Join(filepath.Dir(binary), "."+filepath.Base(binary)+"-"+suffix)
 }
 
+// TemporaryFiles returns the files that an interrupted upgrade can leave next to a binary.
+func TemporaryFiles(binary string) []string {
+	return []string{sibling(binary, "previous"), sibling(binary, "next")}
+}
+
 // saveRunning copies the binary of a process, whose file may already have been replaced.
 func saveRunning(pid int, to string) error {
 	f, err := os.Open(fmt.Sprintf("/proc/%d/exe", pid))

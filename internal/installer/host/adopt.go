@@ -7,7 +7,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
+	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/installer"
 )
@@ -55,10 +57,11 @@ func buildOf(path string) string {
 	return string(sum.Sum(nil))
 }
 
-// InstalledFiles returns the files outside the data directory that an installation created.
+// InstalledFiles returns the files outside the data directory that an installation or a restore created.
 func InstalledFiles(cfg *config.Config) []string {
 	made, _ := (&worker{cfg: cfg}).createdFiles() // only for a hint
-	return made
+	restored, _, _ := backup.RestoredFiles(cfg.DataDir)
+	return slices.Compact(slices.Sorted(slices.Values(append(made, restored...))))
 }
 
 // ForgetLastRun allows the main unit to start on an empty data directory.

@@ -9,12 +9,13 @@ import (
 	"path/filepath"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/installer/bundle"
 )
 
 // bundleDir is the directory of the unpacked bundle.
-func (w *worker) bundleDir() string { return filepath.Join(w.cfg.DataDir, "bundle") }
+func (w *worker) bundleDir() string { return filepath.Join(w.cfg.DataDir, config.BundleDir) }
 
 // lacksBundle reports whether the desired bundle is missing from the host.
 func (w *worker) lacksBundle() bool {

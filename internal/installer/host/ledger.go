@@ -12,10 +12,12 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/installer"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
@@ -139,28 +141,50 @@ func (w *worker) removeOwn(ctx context.Context) error {
 	if said, err := purge.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(said)))
 	}
-	for _, name := range append(made, w.ledger(), w.oldRoster(), w.lockFile()) {
-		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
+	changed, err := w.removeFiles(made)
+	if err != nil {
+		return err
 	}
-	if err := errors.Join(durable.RemoveLeftovers(w.ledger()), w.removeDirectories(ctx, made)); err != nil {
+	if err := w.removeDirectories(ctx, made); err != nil {
 		return err
 	}
 	_ = os.Remove(w.cfg.DataDir) // fails if it contains other files
 	if !w.request.Colocated {    // the binary belongs to the node
-		w.left = w.leftovers(installer.BinaryPath)
+		w.left = append(w.leftovers(installer.BinaryPath), changed...)
 	}
 	return w.verifyRemoval(made)
 }
 
+// removeFiles deletes the files in made, those of restores, and what interrupted writes have left. It returns
+// the restored files that it leaves, because the operator has changed them.
+func (w *worker) removeFiles(made []string) (changed []string, err error) {
+	var all []string
+	for _, name := range made {
+		all = append(all, name, name+partialSuffix)
+	}
+	if !w.request.Colocated {
+		all = append(all, upgrade.TemporaryFiles(installer.BinaryPath)...)
+	}
+	for _, name := range append(all, w.oldRoster(), w.lockFile(), w.ledger()) {
+		if _, err := os.Lstat(name); err == nil { // on a read-only file system, even the deletion of a missing file fails
+			if err := os.Remove(name); err != nil {
+				return nil, err
+			}
+		}
+		if err := durable.RemoveLeftovers(name); err != nil {
+			return nil, err
+		}
+	}
+	return backup.RemoveRestoredFiles(w.cfg.DataDir)
+}
+
 // removeDirectories deletes the directories that belong to the files in made, and reloads systemd's units.
 func (w *worker) removeDirectories(ctx context.Context, made []string) error {
-	err := os.RemoveAll(w.bundleDir())
+	var err error
 	if slices.Contains(made, nfsUnitFile) {
-		err = errors.Join(err, os.RemoveAll(w.nfsDir()))
+		err = os.RemoveAll(w.nfsDir())
 	}
-	if slices.Contains(made, config.DataDirFile) {
+	if !w.request.Colocated {
 		_ = os.Remove(filepath.Dir(config.DataDirFile)) // stays if it has the operator's files
 	}
 	if slices.Contains(made, w.unitFile()) && systemd.Available() {
