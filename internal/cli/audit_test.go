@@ -37,3 +37,17 @@ func TestAuditOfUnknownUser(t *testing.T) {
 		}
 	}
 }
+
+func TestAuditShowsProjectsOnlyIfUsed(t *testing.T) {
+	w := newWorld(t)
+	for project, want := range map[string]string{"default": "WHO FROM", "course": "WHO PROJECT FROM"} {
+		server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
+			_, _ = rw.Write([]byte(`[{"role": "root", "project": "` + project + `"}]`))
+		}))
+		out := w.must("audit", "ls", "--api-url", server.URL)
+		server.Close()
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) || strings.Contains(out, project) != (project == "course") {
+			t.Errorf("an entry of project %s, want the columns %s:\n%s", project, want, out)
+		}
+	}
+}

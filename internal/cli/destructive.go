@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
@@ -20,17 +22,18 @@ func destructive() map[string]string {
 		"secret rm":        "Permanently delete the secret %s?",
 		"sandbox rollback": "Roll back (%s) and discard all later changes?",
 		"node rm":          "Remove the node %s from the cluster?",
+		"proxy rm":         "Remove the proxy %s from the cluster?",
+		"server rm":        "Remove the server %s and its node from the cluster?",
+		"server recover":   "Make this the only server, and lose the changes that only the others have?",
+		"leave":            "Remove this host from its cluster, and delete its identity and data?",
 	}
 }
 
 // confirmDestructive adds the prompts.
 func confirmDestructive(a *command.App, root *cobra.Command) {
-	questions := destructive()
-	for _, group := range root.Commands() {
-		for _, c := range group.Commands() {
-			if question := questions[group.Name()+" "+c.Name()]; question != "" {
-				a.Destructive(question, c)
-			}
+	for path, question := range destructive() {
+		if c, rest, _ := root.Find(strings.Fields(path)); c != root && len(rest) == 0 { // the CLI for macOS and Windows lacks some
+			a.Destructive(question, c)
 		}
 	}
 }

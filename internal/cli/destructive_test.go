@@ -22,12 +22,18 @@ func TestDestructiveCommandsPromptOnATerminal(t *testing.T) {
 		if strings.HasSuffix(line, "rollback") || line == "vm forget" {
 			line += " first"
 		}
-		line += " missing"
+		onThisHost := line == "leave" || line == "server recover"
+		if !onThisHost {
+			line += " missing"
+		}
 		if _, err := person.WriteString("n\n"); err != nil {
 			t.Fatal(err)
 		}
 		if out := output(program, line); !strings.Contains(out, "[y/N]") || !strings.Contains(out, command.ErrNotConfirmed.Error()) {
 			t.Errorf("%s, declined: %q", line, out)
+		}
+		if onThisHost {
+			continue // the tests of real hosts run these without a terminal
 		}
 		if script, yes := output(strings.NewReader(""), line), output(program, line+" --yes"); script != yes || strings.Contains(script, "[y/N]") {
 			t.Errorf("%s: %q in a script, %q with --yes", line, script, yes)

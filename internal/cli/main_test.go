@@ -43,6 +43,7 @@ func TestReference(t *testing.T) {
 		fmt.Fprintf(&b, "| %s | %s |\n", group.ID, strings.Join(links, ", "))
 	}
 	fmt.Fprintf(&b, "\nEvery command takes these flags:\n\n```\n%s```\n\n%s\n", root.PersistentFlags().FlagUsages(), markdown(exitCodeHelp))
+	b.WriteString("\nOn a terminal, a command that has `--yes` prompts for confirmation. Without a terminal it proceeds, unless the flag's description says that the flag is required. It then exits with code 2.\n")
 	describe(&b, root)
 	if *update {
 		if err := os.WriteFile(reference, []byte(b.String()), 0o644); err != nil {

@@ -96,7 +96,7 @@ func (bc commands) finishCommand() *cobra.Command {
 		Example: "  sudo cloister restore finish",
 		Args:    command.Exactly(0, "no arguments"),
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		cn, err := bc.Target.Connect()
 		if err != nil {

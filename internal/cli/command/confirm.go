@@ -18,6 +18,9 @@ import (
 // ErrNotConfirmed is returned when the user declines a prompt.
 var ErrNotConfirmed = errors.New("nothing was changed")
 
+// RequiredYes is the help of --yes for a command that calls MustConfirm.
+const RequiredYes = "skip the confirmation prompt; required without a terminal"
+
 // MustConfirm is like Confirm, but fails without a terminal, so that scripts must pass --yes.
 func (a *App) MustConfirm(ctx context.Context, question string) error {
 	if in, ok := a.In.(*os.File); !ok || !term.IsTerminal(int(in.Fd())) {
@@ -53,12 +56,12 @@ func promptYesNo(in io.Reader, out io.Writer, question string) error {
 }
 
 // Destructive makes a command prompt on a terminal, and adds --yes to skip the prompt. Without a terminal, the command proceeds.
-// question has one %s for the arguments.
+// A %s in question stands for the arguments.
 func (a *App) Destructive(question string, c *cobra.Command) {
 	yes, run := c.Flags().BoolP("yes", "y", false, "skip the confirmation prompt"), c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !*yes {
-			if err := a.Confirm(c.Context(), fmt.Sprintf(question, clientconn.Printable(strings.Join(args, ", ")))); err != nil {
+			if err := a.Confirm(c.Context(), strings.Replace(question, "%s", clientconn.Printable(strings.Join(args, ", ")), 1)); err != nil {
 				return err
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/csv"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -91,7 +92,7 @@ func (a iamCommands) showAudit(ctx context.Context, flags auditFlags) error {
 			return cn.Check(err)
 		}
 		if first || len(all) > 0 {
-			if err := a.writeAudit(all, flags.csv, first); err != nil {
+			if err := a.writeAudit(all, &flags, first); err != nil {
 				return err
 			}
 			a.warnUnknownUser(ctx, cn, flags.User, all)
@@ -122,13 +123,21 @@ func (a iamCommands) warnUnknownUser(ctx context.Context, cn *clientconn.Conn, u
 	}
 }
 
-func (a iamCommands) writeAudit(all []client.AuditRecord, asCSV, head bool) error {
-	if asCSV {
+func (a iamCommands) writeAudit(all []client.AuditRecord, flags *auditFlags, head bool) error {
+	if flags.csv {
 		return auditCSV(a.Out, all, head)
 	}
+	// A followed list always has the project, because later entries may need it.
+	projects := flags.follow || slices.ContainsFunc(all, func(r client.AuditRecord) bool { return r.Project != "" && r.Project != command.DefaultProject })
 	return a.Print(all, func(w io.Writer) {
+		row := func(cells ...string) {
+			if !projects {
+				cells = slices.Delete(cells, 2, 3)
+			}
+			command.Row(w, cells...)
+		}
 		if head {
-			command.Row(w, "TIME", "WHO", "PROJECT", "FROM", "OPERATION", "ON", "STATUS", "REASON")
+			row("TIME", "WHO", "PROJECT", "FROM", "OPERATION", "ON", "STATUS", "REASON")
 		}
 		for i := range all {
 			r := &all[i]
@@ -136,7 +145,7 @@ func (a iamCommands) writeAudit(all []client.AuditRecord, asCSV, head bool) erro
 			if r.Times > 0 {
 				status = fmt.Sprintf("%d times", r.Times)
 			}
-			command.Row(w, r.Time.Local().Format(time.DateTime), who(r), r.Project, command.OrDash(r.Client), r.Operation, command.OrDash(targetOf(r)), status, command.OrDash(r.Reason))
+			row(r.Time.Local().Format(time.DateTime), who(r), r.Project, command.OrDash(r.Client), r.Operation, command.OrDash(targetOf(r)), status, command.OrDash(r.Reason))
 		}
 	})
 }

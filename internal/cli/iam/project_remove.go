@@ -48,7 +48,7 @@ func (a iamCommands) projectRemove() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&force, "force", false, "also delete the project's contents")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --force: skip the confirmation prompt")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --force: "+command.RequiredYes)
 	return c
 }
 

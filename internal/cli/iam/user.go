@@ -252,7 +252,7 @@ func (a iamCommands) userRole() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&cluster, "cluster", false, "with none: remove the cluster role")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt, even for the last owner or administrator")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes+" for the last owner or administrator")
 	return c
 }
 

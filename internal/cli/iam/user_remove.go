@@ -55,7 +55,7 @@ func (a iamCommands) userRemove() *cobra.Command {
 			return a.Print(removed{args[0], gone}, func(w io.Writer) { printRemoved(w, &gone) })
 		},
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes+" for the last owner or administrator")
 	return c
 }
 

@@ -77,7 +77,7 @@ func (ic commands) installCommand() *cobra.Command {
 	}
 	f.register(c)
 	c.Flags().StringVar(&f.mode, "mode", "", "all-in-one (this host only) or multi-node (default: prompt on a terminal, if there is no inventory)")
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt, and allow nodes that are listed as servers to become servers")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, command.RequiredYes+" to remove hosts, and always to make nodes servers")
 	c.Flags().StringVar(&f.bundle, "bundle", "", "bundle `file` from `cloister bundle create`, with templates and packages for offline hosts")
 	sandboxes.SignerFlag(c, &f.signer)
 	c.Flags().BoolVar(&f.offline, "offline", false, "fail before starting if any host would need to download something")

@@ -26,7 +26,7 @@ func (ic commands) resetCommand() *cobra.Command {
 		Args:    command.Exactly(0, "no arguments"),
 	}
 	f.register(c)
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, command.RequiredYes)
 	c.Flags().BoolVar(&f.force, "force", false, "reset even if a node has sandboxes, or other hosts depend on the server")
 	c.RunE = func(c *cobra.Command, _ []string) error { return ic.reset(c, &f) }
 	return c

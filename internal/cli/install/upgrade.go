@@ -57,7 +57,7 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&f.to, "to", "", "`file` with the new cloister binary")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print the plan without changing anything")
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, command.RequiredYes)
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
 	healthTimeoutFlag(c, &f.healthTimeout)
 	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint format, which rules out a downgrade")

@@ -148,7 +148,7 @@ func (wc commands) reset() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes)
 	return c
 }
 
@@ -169,7 +169,7 @@ func (wc commands) end() *cobra.Command {
 			return wc.Each(c.Context(), args, func(cn *clientconn.Conn, name string) error { return cn.API.DeleteWorkshop(c.Context(), name) })
 		},
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes)
 	return c
 }
 

@@ -108,7 +108,7 @@ func (wc commands) remove() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation prompt")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, command.RequiredYes)
 	return c
 }
 
