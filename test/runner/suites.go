@@ -163,7 +163,7 @@ func fullSuites() []suite {
 		},
 		{
 			name: "manual", tier: tierFull, packages: []string{"test/hosts/systemd"}, tests: []string{"TestManual", "TestRestoreOnANewHost", "TestClusterTutorial", "TestInstallRunsNFSServer"},
-			weight: emulationWeight, timeout: 30 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
+			weight: emulationWeight, timeout: 45 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
 		},
 		{
 			name: "failover-faults", tier: tierFull, packages: []string{"test/hosts", "test/chaos"}, weight: whole, timeout: 30 * time.Minute,
@@ -182,7 +182,7 @@ func fullSuites() []suite {
 		},
 		{
 			name: "install-servers", tier: tierFull, packages: []string{"test/hosts/systemd"}, weight: whole, timeout: 30 * time.Minute,
-			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster", "TestInstallReplacesNode"},
+			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster", "TestInstallReplacesNode", "TestInstallSurvivesFailures"},
 		},
 		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
 		{name: "egress", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestVMOutboundRules", "TestEgressAfterFailover"}, weight: whole, timeout: 15 * time.Minute},

@@ -54,4 +54,7 @@ func TestRestoreOnANewHost(t *testing.T) {
 	next.ok(install, "lost node removed", "The cluster is ready")
 	next.ok("cloister sandbox exec "+id+" -- uname", "Linux")
 	next.ok("cloister restore finish --yes; cloister backup create", "finished", "created")
+
+	next.ok("cloister reset -i hosts.ini --yes --force", "nothing of Cloister is left")
+	next.fails("ls -d /etc/passphrase /etc/cloister* /var/lib/cloister /usr/local/bin/cloister 2>/dev/null | grep .")
 }

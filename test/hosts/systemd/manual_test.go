@@ -1,9 +1,11 @@
 package systemd_test
 
 import (
+	"flag"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,10 +41,53 @@ func readManual(t *testing.T, dir string, pages ...string) *manual {
 		}
 		for _, found := range codeBlock.FindAllStringSubmatch(string(markdown), -1) {
 			text := regexp.MustCompile("(?m)^"+found[1]).ReplaceAllString(found[3], "")
-			m.blocks = append(m.blocks, &block{m, page, found[2], text, strings.Split(strings.TrimSpace(text), "\n")})
+			language := found[2]
+			if language == "console" {
+				language, text = "sh", prompted(text)
+			}
+			m.blocks = append(m.blocks, &block{m, page, language, text, strings.Split(strings.TrimSpace(text), "\n")})
 		}
 	}
 	return m
+}
+
+// prompted returns the commands of a console block, without their output.
+func prompted(text string) string {
+	var commands strings.Builder
+	for line := range strings.Lines(text) {
+		if command, ok := strings.CutPrefix(line, "$ "); ok {
+			commands.WriteString(command)
+		}
+	}
+	return commands.String()
+}
+
+// guidesIn returns the guides that the manual's index lists in some sections.
+func guidesIn(t *testing.T, sections ...string) (pages []string) {
+	t.Helper()
+	index, err := os.ReadFile(filepath.Join(harness.Root(), "docs", "README.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, section := range sections {
+		_, list, found := strings.Cut(string(index), "### "+section+"\n")
+		if !found {
+			t.Fatalf("docs/README.md has no section %q", section)
+		}
+		list, _, _ = strings.Cut(list, "\n#")
+		for _, link := range regexp.MustCompile(`how-to/(\S+)\.md`).FindAllStringSubmatch(list, -1) {
+			pages = append(pages, link[1])
+		}
+	}
+	return pages
+}
+
+// fill replaces the placeholders in a text.
+func (m *manual) fill(text string) string {
+	for name, value := range m.values {
+		text = regexp.MustCompile(`\b`+name+`\b`).ReplaceAllLiteralString(text, value)
+	}
+	return text
 }
 
 func (m *manual) path(page string) string { return filepath.Join("docs", m.dir, page+".md") }
@@ -75,17 +120,34 @@ func (b *block) rest(h host, want ...string) string {
 	return b.run(h, len(b.lines), want)
 }
 
+// after prepends a command that prepares the shell.
+func (b *block) after(command string) *block {
+	b.lines = slices.Insert(b.lines, 0, command)
+	return b
+}
+
+// then appends a command that checks the block's effect in the same shell.
+func (b *block) then(command string) *block {
+	b.lines = append(b.lines, command)
+	return b
+}
+
+// follow starts the next line, which never exits, and waits until its output matches a pattern.
+func (b *block) follow(h host, pattern string) {
+	h.t.Helper()
+	b.lines[0] = "rm -f stream; (" + b.lines[0] + ") >stream 2>&1 &"
+	b.next(h)
+	h.await("cat /home/ada/stream", pattern)
+}
+
 func (b *block) run(h host, lines int, want []string) string {
 	h.t.Helper()
-	script := strings.Join(b.lines[:lines], "\n")
+	script := b.manual.fill(strings.Join(b.lines[:lines], "\n"))
 	b.lines = b.lines[lines:]
-	for name, value := range b.manual.values {
-		script = regexp.MustCompile(`\b`+name+`\b`).ReplaceAllLiteralString(script, value)
-	}
 	return h.ok("cd /home/ada; runuser -u ada -- env PATH=/usr/local/bin:/usr/bin bash -eo pipefail -c '"+strings.ReplaceAll(script, "'", `'\''`)+"'", want...)
 }
 
-// omit consumes a line that cannot run on these hosts, which have neither a Go toolchain nor dnf.
+// omit consumes a line that cannot run on these hosts, which have no Go toolchain, dnf or systemd-resolved.
 func (b *block) omit(t *testing.T, command string) {
 	t.Helper()
 	if !strings.Contains(b.lines[0], command) {
@@ -94,18 +156,24 @@ func (b *block) omit(t *testing.T, command string) {
 	b.lines = b.lines[1:]
 }
 
-// TestManual runs the command blocks of the guides for installing and maintaining hosts, as printed. The suites go-install and rpm,
-// and the build of every suite, cover the omitted lines.
+// TestManual runs the command blocks of the guides for installing and maintaining hosts, as printed. It fails for a line that it neither
+// runs nor omits. The suites go-install, rpm and kubernetes, and the build of every suite, cover the other ways to install.
 func TestManual(t *testing.T) {
-	m := readManual(t, "how-to",
-		"install", "configure", "run-under-systemd", "use-reflinks", "upgrade", "back-up-and-restore", "uninstall",
-		"install-over-ssh", "install-offline", "join", "launch", "change-the-server-address", "control-placement",
-		"drain-a-node", "rotate-certificates", "remove-a-node")
+	pages := slices.DeleteFunc(guidesIn(t, "Install", "Maintain a cluster"), func(page string) bool { return page == "kubernetes" })
+	m := readManual(t, "how-to", append(pages, "control-placement", "proxies", "rotate-certificates", "use-reflinks")...)
 	t.Run("one host", m.oneHost)
 	t.Run("package", m.fromPackage)
 	t.Run("inventory", m.inventory)
 	t.Run("join", m.oneByOne)
 	t.Run("launch", m.launch)
+	t.Run("servers", m.servers)
+	t.Run("proxies", m.proxies)
+	t.Run("tls", m.tls)
+	t.Run("public certificate", m.publicCertificate)
+	t.Run("env files", m.envFiles)
+	if strings.Contains(flag.Lookup("test.run").Value.String(), "/") { // only some parts have run
+		return
+	}
 	for _, b := range m.blocks {
 		if b.language == "sh" && len(b.lines) > 0 {
 			t.Errorf("%s: no test has run %q", m.path(b.page), b.lines)
@@ -149,7 +217,6 @@ func (m *manual) oneHost(t *testing.T) {
 	m.find(t, "install", "cloister down").rest(h, "Cloister is ready")
 	h.ok("mkdir -p /etc/bash_completion.d; cloister down --purge --yes")
 	m.find(t, "install", "completion bash").rest(h)
-	m.find(t, "install", "cloister login").omit(t, "cloister login") // it is for macOS and Windows
 
 	h.Write("/etc/cloister.yaml", m.find(t, "configure", "# /etc/cloister.yaml").text)
 	m.find(t, "configure", "doctor --config").rest(h, "/srv/cloister")
@@ -165,6 +232,7 @@ func (m *manual) oneHost(t *testing.T) {
 	m.find(t, "upgrade", "install -m 755").rest(h, "stopped cloister.service", "Cloister is ready")
 	m.find(t, "upgrade", "cloister status").rest(h)
 	m.find(t, "upgrade", "template_outdated").rest(h)
+	m.find(t, "upgrade", "upgrade --finish").rest(h, "finished")
 	m.backUpAndRestore(t, h, id)
 	m.find(t, "uninstall", "down --purge").rest(h)
 	m.find(t, "uninstall", "sudo cloister reset").rest(h)

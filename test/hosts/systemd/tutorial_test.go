@@ -35,6 +35,7 @@ func TestClusterTutorial(t *testing.T) {
 		// The reader uses one shell per host, so $ID has to outlive the block.
 		b.lines = []string{". ./variables", b.text, `echo "ID=$ID" >variables`}
 		out := b.rest(h, want[b]...)
+		t.Logf("%s%s", b.text, out)
 		if strings.Contains(b.text, "token create") {
 			m.values["TOKEN"] = tokenFlag.FindStringSubmatch(out)[1]
 		}
