@@ -241,7 +241,7 @@ func (d bootstrap) ensureAdminKey(ctx context.Context) (string, error) {
 // ensureTemplate waits until the default template is usable, and builds it if necessary.
 func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager) error {
 	spec := templates.BuildSpec{
-		Name: d.cfg.DefaultTemplate, Resources: d.defaultResources(),
+		Name: d.cfg.DefaultTemplate, Resources: defaultResources(d.cfg),
 		Recipe: templates.Recipe{
 			Bare: true, Sources: d.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: d.cfg.RegistryUsername, RegistryPassword: d.cfg.RegistryPassword,
 		},
@@ -300,7 +300,7 @@ func (d bootstrap) testSandbox(ctx context.Context, ready *Ready) error {
 	ctx, cancel := context.WithTimeout(ctx, smokeTimeout)
 	defer cancel()
 	s, err := d.server.Sandboxes.Create(ctx, testSandboxRequest(d.cfg.DefaultTemplate, d.node.agent.NodeID()))
-	short := d.node.journal.Totals().Capacity.DiskBytes < d.defaultResources().DiskBytes
+	short := d.node.journal.Totals().Capacity.DiskBytes < defaultResources(d.cfg).DiskBytes
 	if err != nil && (short || errors.Is(err, errdefs.ErrExhausted)) {
 		ready.NoRoom = err.Error()
 		if short {

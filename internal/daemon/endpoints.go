@@ -46,7 +46,7 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		traffic = apiByName(d.domain(), handler, traffic)
+		traffic = apiByName(proxyDomain(d.cfg), handler, traffic)
 	}
 	if d.proxy != nil {
 		if err := d.openProxy(ctx, traffic, met); err != nil {
@@ -134,7 +134,7 @@ func (d *daemon) openProxy(ctx context.Context, rest http.Handler, met security)
 	}
 	opt := proxy.ServeOptions{TLS: met.tls, Plain: met.plain, Handler: rest}
 	if d.roles.Server {
-		opt.Foreign = apiHost(d.domain())
+		opt.Foreign = apiHost(proxyDomain(d.cfg))
 	}
 	d.addEndpoint(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
 		opt.Grace = grace

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -43,7 +44,7 @@ func MigrateStorage(ctx context.Context, cfg *config.Config, opt Options) error 
 	if err := disk.CheckMigration(); err != nil {
 		return err
 	}
-	id, err := d.checkIdle(ctx)
+	id, err := checkIdle(ctx, d.cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -54,11 +55,11 @@ func MigrateStorage(ctx context.Context, cfg *config.Config, opt Options) error 
 }
 
 // checkIdle returns the node's ID, or ErrConflict if a guest depends on the node's files staying in place.
-func (d *daemon) checkIdle(ctx context.Context) (types.NodeID, error) {
-	if vms := slices.Sorted(maps.Keys(vmm.StartedNetworks(d.path("node", "vms")))); len(vms) > 0 {
+func checkIdle(ctx context.Context, dataDir string) (types.NodeID, error) {
+	if vms := slices.Sorted(maps.Keys(vmm.StartedNetworks(filepath.Join(dataDir, "node", "vms")))); len(vms) > 0 {
 		return "", errdefs.Conflictf("VM %s is running: start the daemon, and stop or move all VMs first", vms[0])
 	}
-	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{})
+	jr, err := journal.Open(ctx, datadir.JournalPath(dataDir), journal.Options{})
 	if err != nil {
 		return "", fmt.Errorf("open journal: %w", err)
 	}

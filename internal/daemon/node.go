@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
@@ -171,7 +172,7 @@ func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole, cfg standalo
 	}
 	cfg.Dir, cfg.Own, cfg.History, cfg.Log, cfg.Version = d.path("node"), node, events{node.history, node.history}, d.log, d.version
 	cfg.Limits = cluster.Limits{
-		MaxTimeout: d.cfg.MaxTimeout, DefaultResources: d.defaultResources(), SuspectAfter: d.cfg.SuspectAfter(), DownAfter: d.cfg.NodeDownAfter,
+		MaxTimeout: d.cfg.MaxTimeout, DefaultResources: defaultResources(d.cfg), SuspectAfter: d.cfg.SuspectAfter(), DownAfter: d.cfg.NodeDownAfter,
 	}
 	node.localAPI, err = standalone.New(ctx, cfg)
 	return err
@@ -244,8 +245,8 @@ func (d *daemon) overlayAddress() string {
 }
 
 // outboundRules limit the addresses that the daemon connects to for callers who are not administrators.
-func (d *daemon) outboundRules() safedial.Rules {
-	return safedial.Rules{Denied: d.cfg.DeniedRanges(), Guests: []netip.Prefix{d.cfg.Range(), d.cfg.Overlay()}, Allowed: d.cfg.OutboundHosts}
+func outboundRules(cfg *config.Config) safedial.Rules {
+	return safedial.Rules{Denied: cfg.DeniedRanges(), Guests: []netip.Prefix{cfg.Range(), cfg.Overlay()}, Allowed: cfg.OutboundHosts}
 }
 
 func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
@@ -255,7 +256,7 @@ func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
 	}
 	images, err := image.New(image.Config{
 		Dir: d.path("node", "images"), CacheDir: d.cfg.CacheDir, Guest: guest, Logger: d.log, ResponseTimeout: d.cfg.RegistryTimeout,
-		Outbound: d.outboundRules(), GrowDisk: d.disk.grow,
+		Outbound: outboundRules(d.cfg), GrowDisk: d.disk.grow,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open images: %w", err)

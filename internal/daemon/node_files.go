@@ -37,7 +37,7 @@ func (d *daemon) openFiles(ctx context.Context, capacity types.Resources) (*jour
 
 // openJournal opens the node's journal. A joined node uses its member ID as the node ID.
 func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*journal.Journal, error) {
-	known := cmp.Or(d.lock.Holder.Node, d.restoredNode())
+	known := cmp.Or(d.lock.Holder.Node, restoredNode(d.cfg.DataDir))
 	if d.member != nil {
 		known = types.NodeID(d.member.identity.Member().ID)
 	}
@@ -51,9 +51,9 @@ func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*jo
 			d.path("node"), jr.NodeID(), known)
 	}
 	if d.roles.Server {
-		if err := d.recordOwnNode(jr.NodeID()); err != nil { // a full disk must not prevent a start
+		if err := recordOwnNode(d.cfg.DataDir, jr.NodeID()); err != nil { // a full disk must not prevent a start
 			d.log.WarnContext(ctx, "node ID not stored for backups", slog.Any("err", err))
 		}
 	}
-	return jr, d.checkRunningRange(ctx, jr)
+	return jr, checkRunningRange(ctx, d.cfg, jr)
 }

@@ -27,7 +27,7 @@ func TestRangeMustIncludeRunningVMs(t *testing.T) {
 		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "machine.json"), []byte(record), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.checkRunningVMs(); !errors.Is(err, tt.want) {
+		if err := checkRunningVMs(d.cfg); !errors.Is(err, tt.want) {
 			t.Errorf("%+v: got %v", tt, err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -64,31 +65,31 @@ func Purge(ctx context.Context, cfg *config.Config, opt Options) error {
 			return err
 		}
 	}
-	return d.purgeFiles(ctx, disk)
+	return purgeFiles(ctx, d.cfg.DataDir, d.log, disk)
 }
 
 // purgeFiles deletes Cloister's files in the data directory. It requires that Cloister's own mounts in the node's directory are gone.
-func (d *daemon) purgeFiles(ctx context.Context, disk loopfs.Disk) error {
+func purgeFiles(ctx context.Context, dataDir string, log *slog.Logger, disk loopfs.Disk) error {
 	for _, name := range owned() {
-		if err := datadir.CheckNoMountsBelow(d.path(name)); err != nil {
+		if err := datadir.CheckNoMountsBelow(filepath.Join(dataDir, name)); err != nil {
 			return err
 		}
 	}
 	if err := disk.Purge(ctx); err != nil {
 		return err
 	}
-	if _, err := preflight.DistrustCA(ctx, d.path(localCADir)); err != nil {
-		d.log.WarnContext(ctx, "cannot remove the local CA from the trust stores; its key is being deleted", slog.Any("err", err))
+	if _, err := preflight.DistrustCA(ctx, filepath.Join(dataDir, localCADir)); err != nil {
+		log.WarnContext(ctx, "cannot remove the local CA from the trust stores; its key is being deleted", slog.Any("err", err))
 	}
 	for _, name := range owned() {
-		if err := errors.Join(os.RemoveAll(d.path(name)), durable.RemoveLeftovers(d.path(name))); err != nil {
+		if err := errors.Join(os.RemoveAll(filepath.Join(dataDir, name)), durable.RemoveLeftovers(filepath.Join(dataDir, name))); err != nil {
 			return fmt.Errorf("remove %s: %w", name, err)
 		}
 	}
-	if err := os.Remove(datadir.LockPath(d.cfg.DataDir)); err != nil {
+	if err := os.Remove(datadir.LockPath(dataDir)); err != nil {
 		return fmt.Errorf("remove lock: %w", err)
 	}
-	_ = os.Remove(d.cfg.DataDir) // fails if it has other files or is a mount point
+	_ = os.Remove(dataDir) // fails if it has other files or is a mount point
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/acme"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
@@ -149,12 +150,12 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Members: st, Tokens: st, Presences: st, Keys: keyring{st},
 		Formats: st, Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
 		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
-		VMSSHAddress: d.sshGatewayAddress(), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
+		VMSSHAddress: sshGatewayAddress(d.cfg), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
 		ReadImageHead: vmm.HeadReader(d.path("server", "convert")),
-		Provider:      d.provider(), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),
+		Provider:      ssoProvider(d.cfg), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),
 		History: events{s.files.history, plane.writer}, Usage: usage{s.files.history, plane.writer},
 		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
-		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Outbound: d.outboundRules(),
+		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Outbound: outboundRules(d.cfg),
 		Documents: func(kind string) cluster.Documents { return st.Documents(kind) },
 	}
 	if format >= store.FormatDocuments {
@@ -183,7 +184,7 @@ func (d *daemon) limits() cluster.Limits {
 	return cluster.Limits{
 		MaxTimeout:        d.cfg.MaxTimeout,
 		EventRetention:    d.cfg.EventRetention,
-		DefaultResources:  d.defaultResources(),
+		DefaultResources:  defaultResources(d.cfg),
 		SuspectAfter:      d.cfg.SuspectAfter(),
 		DownAfter:         d.cfg.NodeDownAfter,
 		SnapshotReplicas:  d.cfg.SnapshotReplicas,
@@ -195,29 +196,28 @@ func (d *daemon) limits() cluster.Limits {
 	}
 }
 
-// provider returns the OIDC provider, or nil if none is configured.
-func (d *daemon) provider() users.Provider {
-	if d.cfg.OIDCIssuer == "" {
+// ssoProvider returns the OIDC provider, or nil if none is configured.
+func ssoProvider(cfg *config.Config) users.Provider {
+	if cfg.OIDCIssuer == "" {
 		return nil
 	}
-	c := d.cfg
 	return sso.NewVerifier(sso.Config{
 		SSOClients: types.SSOClients{
-			Issuer: c.OIDCIssuer, Scopes: c.OIDCScopes,
-			CLI:       types.SSOClient{ID: c.OIDCClientID, Secret: c.OIDCClientSecret},
-			DeviceCLI: types.SSOClient{ID: c.OIDCDeviceClientID, Secret: c.OIDCDeviceSecret},
+			Issuer: cfg.OIDCIssuer, Scopes: cfg.OIDCScopes,
+			CLI:       types.SSOClient{ID: cfg.OIDCClientID, Secret: cfg.OIDCClientSecret},
+			DeviceCLI: types.SSOClient{ID: cfg.OIDCDeviceClientID, Secret: cfg.OIDCDeviceSecret},
 		},
-		Console:   types.SSOClient{ID: c.OIDCConsoleClientID, Secret: c.OIDCConsoleSecret},
-		NameClaim: c.OIDCNameClaim, EmailClaim: c.OIDCEmailClaim, GroupsClaim: c.OIDCGroupsClaim,
-		AllowedDomains: c.OIDCAllowedDomains, AllowedGroups: c.OIDCAllowedGroups,
+		Console:   types.SSOClient{ID: cfg.OIDCConsoleClientID, Secret: cfg.OIDCConsoleSecret},
+		NameClaim: cfg.OIDCNameClaim, EmailClaim: cfg.OIDCEmailClaim, GroupsClaim: cfg.OIDCGroupsClaim,
+		AllowedDomains: cfg.OIDCAllowedDomains, AllowedGroups: cfg.OIDCAllowedGroups,
 	})
 }
 
-func (d *daemon) defaultResources() types.Resources {
+func defaultResources(cfg *config.Config) types.Resources {
 	return types.Resources{
-		MilliCPU:    int64(d.cfg.SandboxCPU * 1000),
-		MemoryBytes: int64(d.cfg.SandboxMemory),
-		DiskBytes:   int64(d.cfg.SandboxDisk),
+		MilliCPU:    int64(cfg.SandboxCPU * 1000),
+		MemoryBytes: int64(cfg.SandboxMemory),
+		DiskBytes:   int64(cfg.SandboxDisk),
 	}
 }
 

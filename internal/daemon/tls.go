@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/daemon/acme"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
@@ -42,21 +43,21 @@ func (d *daemon) security(ctx context.Context) (security, error) {
 		}
 		return security{tls: cert.TLSConfig()}, nil
 	}
-	var config *tls.Config
+	var secure *tls.Config
 	if d.localCert != nil {
-		config = d.localCert.config()
+		secure = d.localCert.config()
 	}
 	if d.publicCert != nil {
-		config = d.publicCert.TLSConfig(config)
+		secure = d.publicCert.TLSConfig(secure)
 	}
-	if config == nil {
+	if secure == nil {
 		return security{}, nil
 	}
 	plain := isLoopbackConn
 	if d.cfg.InsecureListen {
 		plain = func(net.Conn) bool { return true }
 	}
-	return security{tls: config, plain: plain}, nil
+	return security{tls: secure, plain: plain}, nil
 }
 
 // buildPublicCertificate prepares this host's copy of the certificate that the leader obtains with ACME.
@@ -122,10 +123,10 @@ func otherLoopback(addr net.Addr) (string, bool) {
 	return net.JoinHostPort(other, port), ok
 }
 
-// domain returns the domain of the API's and the sandboxes' hostnames.
-func (d *daemon) domain() string {
-	if d.cfg.Domain != "" {
-		return d.cfg.Domain
+// proxyDomain returns the domain of the API's and the sandboxes' hostnames.
+func proxyDomain(cfg *config.Config) string {
+	if cfg.Domain != "" {
+		return cfg.Domain
 	}
 	return localDomain
 }

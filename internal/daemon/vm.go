@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/image/debiandisk"
 	"github.com/cloister-dev/cloister/internal/image/debootstrap"
@@ -110,13 +111,13 @@ func (d *daemon) makeDebianDisk(ctx context.Context, suite, dir string, report f
 }
 
 // sshGatewayAddress returns the HOST:PORT at which clients reach the SSH gateway, or "" if it is disabled.
-func (d *daemon) sshGatewayAddress() string {
-	host, port, err := net.SplitHostPort(d.cfg.VMSSHAddr)
+func sshGatewayAddress(cfg *config.Config) string {
+	host, port, err := net.SplitHostPort(cfg.VMSSHAddr)
 	if err != nil {
 		return ""
 	}
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
-		api, err := url.Parse(d.cfg.PublicAPIURL)
+		api, err := url.Parse(cfg.PublicAPIURL)
 		if err != nil {
 			return ""
 		}

@@ -46,12 +46,12 @@ func backUpForeign(name string) error {
 }
 
 // leftovers returns what a removal has left: files in the data directory, and a binary that predates the installation.
-func (w *worker) leftovers(program string) []string {
+func leftovers(dataDir, program string) []string {
 	var out []string
-	entries, _ := os.ReadDir(w.cfg.DataDir) // usually deleted
+	entries, _ := os.ReadDir(dataDir) // usually deleted
 	for _, e := range entries {
 		if e.Name() != "lost+found" {
-			out = append(out, filepath.Join(w.cfg.DataDir, e.Name()))
+			out = append(out, filepath.Join(dataDir, e.Name()))
 		}
 	}
 	for _, name := range []string{program, backupPath(program)} {

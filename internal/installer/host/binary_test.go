@@ -44,13 +44,13 @@ func TestLeftovers(t *testing.T) {
 	dir := t.TempDir()
 	w := &worker{cfg: &config.Config{DataDir: filepath.Join(dir, "data")}}
 	program, mine := filepath.Join(dir, "cloister"), filepath.Join(w.cfg.DataDir, "mine")
-	if got := w.leftovers(program); len(got) > 0 {
+	if got := leftovers(w.cfg.DataDir, program); len(got) > 0 {
 		t.Errorf("%q; want nothing", got)
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Join(w.cfg.DataDir, "lost+found"), 0o700), os.WriteFile(mine, nil, 0o600), os.WriteFile(program, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.leftovers(program); !slices.Equal(got, []string{mine, program}) {
+	if got := leftovers(w.cfg.DataDir, program); !slices.Equal(got, []string{mine, program}) {
 		t.Errorf("%q", got)
 	}
 }

@@ -72,7 +72,7 @@ func (w *worker) checkNodeRemoval(ctx context.Context, f *installer.Facts, is *j
 	}
 	detail, remedy := "its daemon is stopped, so its node cannot be checked", "start it with `cloister resume`"
 	if is.Running {
-		has, err := w.nodeContents(ctx, string(is.Holder.Node))
+		has, err := nodeContents(ctx, w.client(), string(is.Holder.Node))
 		if has == "" && err == nil {
 			return nil
 		}
@@ -86,8 +86,8 @@ func (w *worker) checkNodeRemoval(ctx context.Context, f *installer.Facts, is *j
 }
 
 // nodeContents names the first kind of data that a node has, or returns "".
-func (w *worker) nodeContents(ctx context.Context, id string) (string, error) {
-	own := w.client().WithProject(types.AllProjects)
+func nodeContents(ctx context.Context, api *client.Client, id string) (string, error) {
+	own := api.WithProject(types.AllProjects)
 	defer own.Close()
 	sandboxes, _, err := own.ListSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}, Node: id, Limit: 1})
 	if err != nil || len(sandboxes) > 0 {

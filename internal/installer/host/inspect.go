@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
@@ -45,7 +46,7 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 		return nil, err
 	}
 	f.ClusterID, f.Servers, f.Advertise, f.Instance = standing.ClusterID, standing.Servers, w.cfg.ClusterAdvertise, instance()
-	f.Installed, f.SettingsCurrent = w.installed(), w.settingsCurrent() && len(w.overrides()) == 0
+	f.Installed, f.SettingsCurrent = isInstalled(), w.settingsCurrent() && len(w.overrides()) == 0
 	f.ServiceCurrent = !systemd.Available() || w.unit().Enabled(ctx)
 	f.BundleMissing, f.MissingPackages, f.NFSMissing = w.lacksBundle(), w.missingPackages(), w.lacksNFS(ctx)
 	if !f.SettingsCurrent {
@@ -63,7 +64,7 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 	if w.request.Check || !standing.Running {
 		f.Findings = daemon.Preflight(ctx, w.cfg)
 	} else {
-		f.Findings = w.checkChanges(ctx, f.Changes)
+		f.Findings = checkChanges(ctx, w.cfg, f.Changes)
 	}
 	if !f.Installed && !w.request.Colocated {
 		f.Findings = append(f.Findings, checkBinary(installer.BinaryPath)...)
@@ -73,7 +74,7 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 }
 
 // checkChanges returns the failed checks of the changed settings, with which a running daemon would not start again.
-func (w *worker) checkChanges(ctx context.Context, changes []string) []preflight.Finding {
+func checkChanges(ctx context.Context, cfg *config.Config, changes []string) []preflight.Finding {
 	var checks []string
 	for _, setting := range changes {
 		switch {
@@ -86,7 +87,7 @@ func (w *worker) checkChanges(ctx context.Context, changes []string) []preflight
 	if len(checks) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(daemon.Preflight(ctx, w.cfg), func(f preflight.Finding) bool {
+	return slices.DeleteFunc(daemon.Preflight(ctx, cfg), func(f preflight.Finding) bool {
 		return f.Level != preflight.LevelFail || !slices.Contains(checks, f.Check)
 	})
 }
@@ -175,8 +176,8 @@ func (w *worker) access(ctx context.Context, own *client.Client, st *client.Stat
 // keyFile is the path of the admin key that the server's first start created.
 func (w *worker) keyFile() string { return filepath.Join(w.cfg.DataDir, "admin.key") }
 
-// installed reports whether the installed binary is this one.
-func (w *worker) installed() bool {
+// isInstalled reports whether the installed binary is this one.
+func isInstalled() bool {
 	self, err := os.Executable()
 	if err != nil {
 		return false

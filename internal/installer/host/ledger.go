@@ -150,9 +150,9 @@ func (w *worker) removeOwn(ctx context.Context) error {
 	}
 	_ = os.Remove(w.cfg.DataDir) // fails if it contains other files
 	if !w.request.Colocated {    // the binary belongs to the node
-		w.left = append(w.leftovers(installer.BinaryPath), changed...)
+		w.left = append(leftovers(w.cfg.DataDir, installer.BinaryPath), changed...)
 	}
-	return w.verifyRemoval(made)
+	return verifyRemoval(w.cfg.DataDir, made)
 }
 
 // removeFiles deletes the files in made, those of restores, and what interrupted writes have left. It returns
@@ -194,14 +194,14 @@ func (w *worker) removeDirectories(ctx context.Context, made []string) error {
 }
 
 // verifyRemoval verifies a removal.
-func (w *worker) verifyRemoval(made []string) error {
+func verifyRemoval(dataDir string, made []string) error {
 	var left []string
 	for _, name := range made {
 		if _, err := os.Stat(name); err == nil {
 			left = append(left, name)
 		}
 	}
-	if standing, err := join.ReadState(w.cfg.DataDir); err != nil || standing.Running || standing.Role != "" {
+	if standing, err := join.ReadState(dataDir); err != nil || standing.Running || standing.Role != "" {
 		left = append(left, "a daemon")
 	}
 	if len(left) > 0 {

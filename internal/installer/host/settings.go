@@ -33,7 +33,7 @@ func (w *worker) readExisting(ctx context.Context) (*installer.Existing, error) 
 	}
 	is, _ := join.ReadState(config.Host{}.Main().DataDir) // an unreadable directory has no role
 	_, noNFS := os.Stat(nfsUnitFile)
-	return &installer.Existing{Settings: string(text), Addresses: all, ForeignNFS: w.foreignNFS(ctx), OwnNFS: noNFS == nil, Node: is.Role == installer.RoleNode}, nil
+	return &installer.Existing{Settings: string(text), Addresses: all, ForeignNFS: foreignNFS(ctx), OwnNFS: noNFS == nil, Node: is.Role == installer.RoleNode}, nil
 }
 
 // instance identifies this boot of this host.

@@ -97,7 +97,7 @@ func (w *worker) installPackages(ctx context.Context) error {
 }
 
 // foreignNFS reports whether the operator runs an NFS server: the port is open, and no installation has written NFSUnit.
-func (w *worker) foreignNFS(ctx context.Context) bool {
+func foreignNFS(ctx context.Context) bool {
 	if _, err := os.Stat(nfsUnitFile); err == nil {
 		return false
 	}

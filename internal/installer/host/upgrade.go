@@ -35,7 +35,7 @@ func (w *worker) upgradeWith(ctx context.Context, steps []string) error {
 		job.Unit = w.unit()
 	}
 	steps = slices.DeleteFunc(slices.Clone(steps), func(s string) bool { return s == installer.StepRestart })
-	if w.request.Colocated && !w.installed() { // its node, which has the same binary, is upgraded later
+	if w.request.Colocated && !isInstalled() { // its node, which has the same binary, is upgraded later
 		steps = slices.Insert(steps, 0, installer.StepProgram)
 	}
 	if err := backUpForeign(installer.BinaryPath); err != nil { // a rollback would overwrite it

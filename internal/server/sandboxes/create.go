@@ -140,7 +140,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		return createSpec{}, err
 	}
 	resolved := *req // the idempotency key covers the original
-	if resolved.Egress, err = c.initialRules(ctx, req, &template); err != nil {
+	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
 		return createSpec{}, err
 	}
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)

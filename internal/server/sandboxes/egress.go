@@ -37,8 +37,8 @@ func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *type
 }
 
 // initialRules returns the rules of a new sandbox: those of the request or else of the template, within the project's ceiling.
-func (c *Manager) initialRules(ctx context.Context, req *CreateRequest, t *types.Template) (*types.EgressRules, error) {
-	limit := c.cluster.Ceilings.Of(types.ScopeOf(ctx).Project())
+func initialRules(ctx context.Context, cl *cluster.Cluster, req *CreateRequest, t *types.Template) (*types.EgressRules, error) {
+	limit := cl.Ceilings.Of(types.ScopeOf(ctx).Project())
 	rules, err := limit.Admit(req.Egress, req.Injection.Proxy.Address != "")
 	switch {
 	case req.Egress != nil:
@@ -132,7 +132,7 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 		return err
 	})
 	if err != nil {
-		return types.Sandbox{}, c.egressError("set the outbound rules", &h.Sandbox, err)
+		return types.Sandbox{}, egressError(c.cluster, "set the outbound rules", &h.Sandbox, err)
 	}
 	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 }
@@ -155,18 +155,18 @@ func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.
 	defer cancel()
 	resp, err := agent.EgressLog(ctx, &agentv1.EgressLogRequest{Id: string(id), After: wire.TimeToWire(after), Limit: int32(limit)})
 	if err != nil {
-		return nil, c.egressError("get the egress log", &box, wire.FromNode(box.NodeID, err))
+		return nil, egressError(c.cluster, "get the egress log", &box, wire.FromNode(box.NodeID, err))
 	}
 	return wire.EgressLogFromWire(resp.GetEntries()), nil
 }
 
 // egressError converts a node's error for the caller.
-func (c *Manager) egressError(op string, box *types.Sandbox, err error) error {
+func egressError(cl *cluster.Cluster, op string, box *types.Sandbox, err error) error {
 	switch {
 	case errors.Is(err, errdefs.ErrNotFound):
 		return cluster.NotFound(box.ID)
 	case errors.Is(err, errdefs.ErrUnsupported):
-		err = errdefs.Unsupportedf("node %s runs an earlier version without outbound rules: upgrade it", c.cluster.Nodes.NameOf(box.NodeID))
+		err = errdefs.Unsupportedf("node %s runs an earlier version without outbound rules: upgrade it", cl.Nodes.NameOf(box.NodeID))
 	}
 	return fmt.Errorf("%s of sandbox %s: %w", op, box.ID, err)
 }

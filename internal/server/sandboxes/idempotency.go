@@ -115,7 +115,7 @@ func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Dec
 	candidates, msg := d.Candidates, o.msg
 	if p.repeated {
 		var err error
-		if candidates, err = c.retryCandidates(p.pin.Node, candidates); err != nil {
+		if candidates, err = retryCandidates(c.cluster, p.pin.Node, candidates); err != nil {
 			return types.Sandbox{}, err
 		}
 	}
@@ -241,8 +241,8 @@ func declined(err error) bool {
 
 // retryCandidates returns the candidates for a retry. The node of the earlier attempt comes first, unless it was removed from the cluster along
 // with its sandboxes. Errors: ErrConflict if it is down.
-func (c *Manager) retryCandidates(node types.NodeID, candidates []types.NodeID) ([]types.NodeID, error) {
-	name, known, down := c.cluster.Nodes.Status(node, time.Now())
+func retryCandidates(cl *cluster.Cluster, node types.NodeID, candidates []types.NodeID) ([]types.NodeID, error) {
+	name, known, down := cl.Nodes.Status(node, time.Now())
 	switch {
 	case !known:
 		return candidates, nil

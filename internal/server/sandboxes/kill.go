@@ -38,7 +38,7 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if err := c.cluster.WithdrawReplicas(ctx, id); err != nil { // prevent a recovery
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
 	}
-	if c.cluster.Nodes.IsDown(box.NodeID) && box.State != types.StateFailed || c.isStuck(box) {
+	if c.cluster.Nodes.IsDown(box.NodeID) && box.State != types.StateFailed || isStuck(c.cluster, box) {
 		return c.cluster.KillLater(ctx, box)
 	}
 	err = c.KillAt(ctx, box.NodeID, id)
@@ -61,11 +61,11 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 }
 
 // isStuck reports whether a sandbox is in an abandoned move, or its placement and the index name different nodes.
-func (c *Manager) isStuck(box types.Sandbox) bool {
-	if c.cluster.Limits.Standalone || box.State.Ended() {
+func isStuck(cl *cluster.Cluster, box types.Sandbox) bool {
+	if cl.Limits.Standalone || box.State.Ended() {
 		return false // a standalone node does not resolve moves
 	}
-	p, ok := c.cluster.Records.Placement(box.ID)
+	p, ok := cl.Records.Placement(box.ID)
 	return box.State == types.StateMigrating || ok && !p.Ended && p.Node != box.NodeID
 }
 

@@ -31,17 +31,17 @@ type OutdatedBuild struct {
 	GVisor  string
 }
 
-// outdated counts the sandboxes in the scope counted and the given templates. It lists those that are also in the scope listed.
-func (c *Manager) outdated(counted, listed types.Scope, templates []types.Template) (out Outdated) {
+// listOutdated counts the sandboxes in the scope counted and the given templates. It lists those that are also in the scope listed.
+func listOutdated(cl *cluster.Cluster, counted, listed types.Scope, templates []types.Template) (out Outdated) {
 	versions, newest := map[types.NodeID]string{}, types.FirstGVisor
-	for _, n := range c.cluster.Nodes.List(time.Now()) {
+	for _, n := range cl.Nodes.List(time.Now()) {
 		versions[n.ID] = n.Compatibility().EngineVersion
 		if types.OlderGVisor(newest, versions[n.ID]) {
 			newest = versions[n.ID]
 		}
 	}
 	first, _ := cluster.Bounds()
-	c.cluster.Index.ScanOf(counted, false, first, func(e *cluster.Entry) bool {
+	cl.Index.ScanOf(counted, false, first, func(e *cluster.Entry) bool {
 		if types.OlderGVisor(e.Sandbox.GVisor(), versions[e.Sandbox.NodeID]) {
 			if out.Count++; listed.Sees(e.Sandbox.Project) && len(out.Sandboxes) < maxOutdated {
 				out.Sandboxes = append(out.Sandboxes, e.Sandbox)

@@ -50,7 +50,7 @@ func (c *Manager) Status(ctx context.Context) (Status, error) {
 	}
 	s := Status{
 		About: c.cluster.About, StartedAt: c.cluster.Started, Project: scope.Project(), Templates: len(templates), Sandboxes: c.cluster.Index.States(scope), Here: here,
-		NodeSummary: c.nodeSummary(), Outdated: c.outdated(scope, asked, templates),
+		NodeSummary: c.nodeSummary(), Outdated: listOutdated(c.cluster, scope, asked, templates),
 	}
 	s.Ready = s.Nodes[types.NodeReady] > 0 && (c.cluster.About.Ready == nil || c.cluster.About.Ready())
 	if !scope.SeesHosts() {

@@ -104,7 +104,7 @@ func (vs *Manager) checkFits(v *types.VM) error {
 
 // newRecord returns the record for a VM that does not exist yet.
 func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error) {
-	image, err := vs.baseImage(ctx, req)
+	image, err := baseImage(ctx, vs.images, req)
 	if err != nil {
 		return types.VM{}, err
 	}
@@ -113,7 +113,7 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 		CPUs: cmp.Or(req.CPUs, defaultCPUs), MemoryBytes: cmp.Or(req.MemoryBytes, defaultMemory), DiskBytes: cmp.Or(req.DiskBytes, max(defaultDisk, image.DiskBytes)),
 		AutoStart: req.AutoStart, CreatedAt: time.Now().UTC(), CreatedBy: req.By, User: req.First.User, Ports: &req.Ports, Keyboard: image.Keyboard,
 	}
-	if v.Hardware, err = vs.hardwareFor(ctx, req, &image.Hardware); err != nil {
+	if v.Hardware, err = hardwareFor(ctx, vs.images, req, &image.Hardware); err != nil {
 		return types.VM{}, err
 	}
 	v.Egress, err = vs.cluster.Ceilings.Of(v.Project).Admit(req.Egress, false)
@@ -124,7 +124,7 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 func (vs *Manager) provision(ctx context.Context, v *types.VM, req *Request) error {
 	v.Egress = vs.cluster.Ceilings.Of(v.Project).Narrow(v.Egress) // a duplicate has the rules of its source
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
-	if err := errors.Join(vs.constrain(&ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v), vs.needHardware(&ask, &v.Hardware)); err != nil {
+	if err := errors.Join(constrain(vs.cluster, &ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return err
 	}
 	key, err := vs.loginKeyLine(v.ID)
@@ -175,7 +175,7 @@ func checkSize(v *types.VM, image *types.DiskImage) error {
 }
 
 // constrain adds the request's constraints to a scheduler request, with a strong preference for nodes with KVM.
-func (vs *Manager) constrain(ask *scheduler.Request, req *Request) error {
+func constrain(cl *cluster.Cluster, ask *scheduler.Request, req *Request) error {
 	if err := cluster.ReadConstraints(ask, req.Metadata); err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (vs *Manager) constrain(ask *scheduler.Request, req *Request) error {
 	if req.Node == "" {
 		return nil
 	}
-	for _, n := range vs.cluster.Nodes.List(time.Now()) {
+	for _, n := range cl.Nodes.List(time.Now()) {
 		if string(n.ID) == req.Node || n.Name == req.Node {
 			ask.Only = n.ID
 			return nil
@@ -279,7 +279,7 @@ func (vs *Manager) createAt(ctx context.Context, node types.NodeID, v *types.VM,
 	if undo := vs.removeAt(context.WithoutCancel(ctx), node, v.ID); undo != nil { // the VM remains as an orphan
 		vs.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "failed VM create may have left a disk on the node", cluster.NodeAttr(node), slog.String("vm_id", string(v.ID)), cluster.ErrAttr(undo))
 	} else {
-		vs.uncount(v)
+		uncount(vs.cluster, v)
 	}
 	return err
 }

@@ -192,7 +192,7 @@ func (cs *credentials) Login(ctx context.Context, p *Access) (ssh.Conn, <-chan s
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	stream, err := cs.vms.Dial(types.InProject(ctx, p.VM.Project), string(p.VM.ID), sshPort)
+	stream, err := cs.vms.Streams.Dial(types.InProject(ctx, p.VM.Project), string(p.VM.ID), sshPort)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -132,7 +132,7 @@ func (vs *Manager) dropNode(id types.NodeID) {
 	if n := vs.nodes[id]; n != nil {
 		for _, f := range n.vms {
 			if v, known := vs.cfg.Records.VMOf(f.vm.ID); !known {
-				vs.uncount(&f.vm)
+				uncount(vs.cluster, &f.vm)
 			} else if v.Node == id {
 				vs.countVM(&nodeVM{vm: v, status: types.VMStatus{State: types.VMStopped}})
 			}

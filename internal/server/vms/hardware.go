@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 )
 
 // The labels of nodes that support optional hardware. An older node would ignore it.
@@ -21,11 +22,11 @@ const (
 )
 
 // baseImage returns the image for a new VM's disk. A VM that is installed from an ISO image gets a blank one.
-func (vs *Manager) baseImage(ctx context.Context, req *Request) (types.DiskImage, error) {
+func baseImage(ctx context.Context, images *vmimages.Manager, req *Request) (types.DiskImage, error) {
 	if req.Image == "" && len(req.ISOs) > 0 {
 		return types.DiskImage{Digest: types.BlankImage, Format: types.DiskRaw}, nil
 	}
-	image, err := vs.images.Find(ctx, req.Image)
+	image, err := images.Find(ctx, req.Image)
 	if err == nil && image.Kind == types.ImageISO {
 		err = errdefs.Invalidf("image %s is a CD and does not boot as a disk; install from it with `cloister vm create NAME --iso %s`", image.Name, image.Name)
 	}
@@ -33,8 +34,8 @@ func (vs *Manager) baseImage(ctx context.Context, req *Request) (types.DiskImage
 }
 
 // hardwareFor combines the requested hardware with the image's defaults.
-func (vs *Manager) hardwareFor(ctx context.Context, req *Request, defaults *types.VMHardware) (types.VMHardware, error) {
-	discs, err := vs.findDiscs(ctx, req.ISOs)
+func hardwareFor(ctx context.Context, images *vmimages.Manager, req *Request, defaults *types.VMHardware) (types.VMHardware, error) {
+	discs, err := findDiscs(ctx, images, req.ISOs)
 	h := types.VMHardware{
 		Firmware: cmp.Or(req.Hardware.Firmware, defaults.Firmware), Devices: cmp.Or(req.Hardware.Devices, defaults.Devices),
 		TPM: req.Hardware.TPM || defaults.TPM, Discs: discs,
@@ -42,10 +43,10 @@ func (vs *Manager) hardwareFor(ctx context.Context, req *Request, defaults *type
 	return h, cmp.Or(err, h.Check())
 }
 
-func (vs *Manager) findDiscs(ctx context.Context, names []string) ([]types.Disc, error) {
+func findDiscs(ctx context.Context, images *vmimages.Manager, names []string) ([]types.Disc, error) {
 	var discs []types.Disc
 	for _, name := range names {
-		image, err := vs.images.Find(ctx, name)
+		image, err := images.Find(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +59,7 @@ func (vs *Manager) findDiscs(ctx context.Context, names []string) ([]types.Disc,
 }
 
 // needHardware restricts a request to the nodes that support a VM's hardware. Errors: ErrUnsupported if there is none.
-func (vs *Manager) needHardware(ask *scheduler.Request, h *types.VMHardware) error {
+func needHardware(cl *cluster.Cluster, ask *scheduler.Request, h *types.VMHardware) error {
 	for _, need := range []struct {
 		applies       bool
 		label, remedy string
@@ -71,7 +72,7 @@ func (vs *Manager) needHardware(ask *scheduler.Request, h *types.VMHardware) err
 			continue
 		}
 		supports := func(n cluster.Node) bool { return n.Labels[need.label] == "true" && cmp.Or(ask.Only, n.ID) == n.ID }
-		if !slices.ContainsFunc(vs.cluster.Nodes.List(time.Now()), supports) {
+		if !slices.ContainsFunc(cl.Nodes.List(time.Now()), supports) {
 			return errdefs.Unsupportedf("no eligible node supports %s", need.remedy)
 		}
 		able, err := scheduler.ParseSelector(need.label + "=true")
@@ -86,10 +87,10 @@ func (vs *Manager) needHardware(ask *scheduler.Request, h *types.VMHardware) err
 // changeDiscs replaces the discs of a stopped VM, on its node and then in its record.
 func (vs *Manager) changeDiscs(ctx context.Context, v *types.VM, names []string) (err error) {
 	before := v.Images()
-	if v.Hardware.Discs, err = vs.findDiscs(ctx, names); err != nil {
+	if v.Hardware.Discs, err = findDiscs(ctx, vs.images, names); err != nil {
 		return err
 	}
-	if err := cmp.Or(v.Hardware.Check(), vs.requireOff(v), vs.needHardware(&scheduler.Request{Only: v.Node}, &v.Hardware)); err != nil {
+	if err := cmp.Or(v.Hardware.Check(), vs.requireOff(v), needHardware(vs.cluster, &scheduler.Request{Only: v.Node}, &v.Hardware)); err != nil {
 		return err
 	}
 	if err := vs.client.sendImages(ctx, v.Node, v); err != nil {

@@ -106,7 +106,7 @@ func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
 		return VM{}, err
 	}
 	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
-	if err := errors.Join(vs.constrain(&ask, &Request{Node: node}), needNetworks(&ask, &v), vs.needHardware(&ask, &v.Hardware)); err != nil {
+	if err := errors.Join(constrain(vs.cluster, &ask, &Request{Node: node}), needNetworks(&ask, &v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return VM{}, err
 	}
 	if node == "" || ask.Only == v.Node {

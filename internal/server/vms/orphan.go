@@ -67,7 +67,7 @@ func (vs *Manager) DeleteOrphan(ctx context.Context, id string) error {
 	if err := vs.removeAt(ctx, o.Node, o.ID); err != nil {
 		return err
 	}
-	vs.uncount(&o.VM)
+	uncount(vs.cluster, &o.VM)
 	vs.cluster.Emit(ctx, cluster.Event{Type: "vm_removed", NodeID: o.Node, Project: o.Project, Message: "orphaned VM " + o.Name + " removed", Fields: map[string]string{"vm_id": string(o.ID), "name": o.Name}})
 	return nil
 }

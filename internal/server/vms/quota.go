@@ -5,19 +5,20 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/quota"
 )
 
 // withQuota calls run, which starts a VM, if the VM fits the quotas of its project and owner or the reservation that req names.
 func (vs *Manager) withQuota(ctx context.Context, v *types.VM, req *Request, run func() error) error {
-	if err := vs.cluster.AwaitUsage(ctx, v.Project, vs.owner(v)); err != nil {
+	if err := vs.cluster.AwaitUsage(ctx, v.Project, ownerOf(vs.cluster, v)); err != nil {
 		return err
 	}
 	size := v.Size()
 	if req.source != nil { // a duplicate gets the snapshots too
 		size = sizeWith(v, vs.withStatus(*req.source).Snapshots)
 	}
-	place, err := vs.cluster.Quotas.Take(ctx, quota.Request{Project: v.Project, User: vs.owner(v), Size: size, Sandbox: types.SandboxID(v.ID), Reserve: req.Reserve})
+	place, err := vs.cluster.Quotas.Take(ctx, quota.Request{Project: v.Project, User: ownerOf(vs.cluster, v), Size: size, Sandbox: types.SandboxID(v.ID), Reserve: req.Reserve})
 	if err != nil {
 		return err
 	}
@@ -29,8 +30,8 @@ func (vs *Manager) withQuota(ctx context.Context, v *types.VM, req *Request, run
 	return nil
 }
 
-// owner returns the user whose quota a VM counts against, or "".
-func (vs *Manager) owner(v *types.VM) string { return vs.cluster.Quotas.Owner(v.Owner, v.CreatedAt) }
+// ownerOf returns the user whose quota a VM counts against, or "".
+func ownerOf(cl *cluster.Cluster, v *types.VM) string { return cl.Quotas.Owner(v.Owner, v.CreatedAt) }
 
 // sizeWith is the size of a VM with its snapshots. Each snapshot can grow to the size of the disk.
 func sizeWith(v *types.VM, snapshots []types.VMSnapshot) types.Resources {
@@ -57,12 +58,12 @@ func (vs *Manager) growDiskNow(ctx context.Context, id types.VMID, grown func(VM
 	if !ok {
 		return errdefs.NotFoundf("virtual machine %s does not exist", id)
 	}
-	if err := vs.cluster.AwaitUsage(ctx, v.Project, vs.owner(&v)); err != nil {
+	if err := vs.cluster.AwaitUsage(ctx, v.Project, ownerOf(vs.cluster, &v)); err != nil {
 		return err
 	}
 	f := vs.lastKnown(&v)
 	more := grown(VM{VM: f.vm, Snapshots: f.snapshots}).DiskBytes - sizeWith(&f.vm, f.snapshots).DiskBytes
-	release, err := vs.cluster.Quotas.HoldDisk(v.Project, vs.owner(&v), max(0, more))
+	release, err := vs.cluster.Quotas.HoldDisk(v.Project, ownerOf(vs.cluster, &v), max(0, more))
 	if err != nil {
 		return err
 	}
@@ -92,13 +93,13 @@ func (vs *Manager) countVM(f *nodeVM) {
 	rec, _ := vs.cfg.Records.VMOf(f.vm.ID) // nodes do not know the owner
 	vs.cluster.Quotas.Observe(&types.Sandbox{
 		ID: types.SandboxID(f.vm.ID), Project: f.vm.Project, State: state, Resources: sizeWith(&f.vm, f.snapshots), StartedAt: rec.CreatedAt,
-		Metadata: map[string]string{types.KeyUser: vs.owner(&rec)},
+		Metadata: map[string]string{types.KeyUser: ownerOf(vs.cluster, &rec)},
 	})
 }
 
 // uncount removes a deleted VM from its quotas.
-func (vs *Manager) uncount(v *types.VM) {
-	vs.cluster.Quotas.Observe(&types.Sandbox{ID: types.SandboxID(v.ID), Project: v.Project, State: types.StateDeleted})
+func uncount(cl *cluster.Cluster, v *types.VM) {
+	cl.Quotas.Observe(&types.Sandbox{ID: types.SandboxID(v.ID), Project: v.Project, State: types.StateDeleted})
 }
 
 // countNode counts all VMs of a node and uncounts those that are gone. It requires mu, so that an older count cannot overwrite a newer one.
@@ -111,7 +112,7 @@ func (vs *Manager) countNode(before, now *node) {
 	}
 	for id, f := range before.vms {
 		if _, there := now.vms[id]; !there && !f.moving {
-			vs.uncount(&f.vm)
+			uncount(vs.cluster, &f.vm)
 		}
 	}
 }

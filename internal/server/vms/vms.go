@@ -59,6 +59,8 @@ type Manager struct {
 	updates, exports keylock.Set[types.VMID]
 	*credentials
 
+	Streams *Streams
+
 	cluster *cluster.Cluster
 	images  *vmimages.Manager
 	cfg     Config
@@ -87,6 +89,7 @@ func New(cl *cluster.Cluster, images *vmimages.Manager, cfg Config) *Manager {
 		creating: make(map[types.VMID]bool), moving: make(map[types.VMID]bool), placed: make(map[types.VMID]placement),
 		client: &nodeClient{cluster: cl, images: images, service: cfg.Service, reach: cfg.HTTPClient},
 	}
+	vs.Streams = &Streams{find: vs.findUsable, client: vs.client}
 	vs.credentials = &credentials{vms: vs, records: cfg.Records, keySecret: cfg.KeySecret, sshAddress: cfg.SSHAddress}
 	if cfg.Records != nil {
 		for _, v := range cfg.Records.VMs() {
@@ -346,7 +349,7 @@ func (vs *Manager) Delete(ctx context.Context, ref string) error {
 	if err := vs.cfg.Records.DeleteVM(ctx, v); err != nil {
 		return err
 	}
-	vs.uncount(&v) // free the quota now, for a create that follows immediately
+	uncount(vs.cluster, &v) // free the quota now, for a create that follows immediately
 	vs.cluster.VMs.Drop(types.SandboxID(v.ID))
 	if v.Member.Network != "" {
 		vs.cfg.Networks.DeleteVM(types.SandboxID(v.ID))

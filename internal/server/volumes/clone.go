@@ -12,6 +12,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -33,7 +34,7 @@ func (s *Manager) clone(ctx context.Context, req *Request) (types.Volume, error)
 	if from.Driver == types.StorageExec {
 		return types.Volume{}, errdefs.Unsupportedf("volume %s uses the exec driver, which cannot copy volumes; download its files with `cloister volume cp` and upload them to another volume", from.Name)
 	}
-	if err := s.awaitUsers(ctx, &from); err != nil {
+	if err := awaitUsers(ctx, s.cluster, &from); err != nil {
 		return types.Volume{}, err
 	}
 	still, err := s.pausedWriters(ctx, from.ID)
@@ -58,7 +59,7 @@ func (s *Manager) clone(ctx context.Context, req *Request) (types.Volume, error)
 	if err := v.CheckLocks(); err != nil {
 		return types.Volume{}, err
 	}
-	give, err := s.reserveQuota(&v)
+	give, err := reserveQuota(s.cluster, &v)
 	if err == nil {
 		if from.SizeBytes == 0 { // otherwise the source's version is known to work
 			requireLeases(&v)
@@ -80,7 +81,7 @@ func (s *Manager) pausedWriters(ctx context.Context, id types.VolumeID) (out []t
 		if u.ReadOnly || !u.Paused {
 			continue
 		}
-		now, err := s.refreshSandbox(ctx, u.Sandbox)
+		now, err := refreshSandbox(ctx, s.cluster, u.Sandbox)
 		if err != nil {
 			return nil, err
 		}
@@ -92,19 +93,19 @@ func (s *Manager) pausedWriters(ctx context.Context, id types.VolumeID) (out []t
 }
 
 // refreshSandbox fetches the current state of a sandbox from its node.
-func (s *Manager) refreshSandbox(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
-	h, err := s.cluster.Resolve(ctx, id)
+func refreshSandbox(ctx context.Context, cl *cluster.Cluster, id types.SandboxID) (types.Sandbox, error) {
+	h, err := cl.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	return s.cluster.Refresh(ctx, h)
+	return cl.Refresh(ctx, h)
 }
 
 // commitClone records a cloned volume. If one of the paused writers has resumed in the meantime, the clone may be inconsistent and is
 // removed instead. Errors: ErrConflict.
 func (s *Manager) commitClone(ctx context.Context, v *types.Volume, still []types.Sandbox) error {
 	for _, before := range still {
-		now, err := s.refreshSandbox(ctx, before.ID)
+		now, err := refreshSandbox(ctx, s.cluster, before.ID)
 		if errors.Is(err, errdefs.ErrNotFound) || err == nil && (now.State != types.StatePaused || now.Generation != before.Generation) {
 			err = errdefs.Conflictf("sandbox %s resumed or exited while its volume was being copied; retry", before.ID)
 		}
@@ -144,7 +145,7 @@ func (s *Manager) Resize(ctx context.Context, ref string, size int64) (Volume, e
 	if err := s.usable(&v); err != nil {
 		return Volume{}, err
 	}
-	if err := cmp.Or(s.cluster.AwaitUsage(ctx, v.Project, ""), s.awaitUsers(ctx, &v)); err != nil {
+	if err := cmp.Or(s.cluster.AwaitUsage(ctx, v.Project, ""), awaitUsers(ctx, s.cluster, &v)); err != nil {
 		return Volume{}, err
 	}
 	release, err := s.lock(&v, exclusive)

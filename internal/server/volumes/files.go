@@ -55,7 +55,7 @@ func (s *Manager) Files(ctx context.Context, id types.VolumeID, req *FileRequest
 		defer release()
 	}
 	send := s.requestFiles
-	if req.Method == http.MethodPut && s.isMeasured(&v) {
+	if req.Method == http.MethodPut && isMeasured(s.cluster, &v) {
 		send = s.uploadWithinQuota
 	}
 	resp, err := send(ctx, &v, req)

@@ -41,11 +41,11 @@ type measurement struct {
 }
 
 // isMeasured reports whether a volume counts with the size of its files.
-func (s *Manager) isMeasured(v *types.Volume) bool {
+func isMeasured(cl *cluster.Cluster, v *types.Volume) bool {
 	if v.SizeBytes > 0 {
 		return false
 	}
-	quota, _ := s.cluster.Quotas.Of(v.Project)
+	quota, _ := cl.Quotas.Of(v.Project)
 	return quota.DiskBytes > 0
 }
 
@@ -54,7 +54,7 @@ func (s *Manager) runMeasurements(ctx context.Context) {
 	for s.cfg.Records != nil && retry.Wait(ctx, measureTick) {
 		s.releaseMeasurements()
 		for _, v := range s.cfg.Records.Volumes() {
-			if !s.isMeasured(&v) || v.Removing || !s.cluster.Nodes.IsReporting(v.Node) || ctx.Err() != nil {
+			if !isMeasured(s.cluster, &v) || v.Removing || !s.cluster.Nodes.IsReporting(v.Node) || ctx.Err() != nil {
 				continue
 			}
 			if grown := s.measure(ctx, &v); grown && s.exceedsQuota(&v) {
@@ -107,7 +107,7 @@ func (s *Manager) releaseMeasurements() {
 	s.measured.mu.Lock()
 	defer s.measured.mu.Unlock()
 	maps.DeleteFunc(s.measured.byID, func(id types.VolumeID, m measurement) bool {
-		if v, ok := s.cfg.Records.VolumeOf(id); ok && s.isMeasured(&v) {
+		if v, ok := s.cfg.Records.VolumeOf(id); ok && isMeasured(s.cluster, &v) {
 			return false
 		}
 		s.cluster.Quotas.RefundDisk(m.project, m.bytes)

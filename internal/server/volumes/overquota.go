@@ -20,7 +20,7 @@ func (s *Manager) SetPauser(p Pauser) { s.pauser = p }
 // exceedsQuota reports whether a volume has no size, and its project uses more than its disk quota.
 func (s *Manager) exceedsQuota(v *types.Volume) bool {
 	quota, used := s.cluster.Quotas.Of(v.Project)
-	return s.isMeasured(v) && used.DiskBytes > quota.DiskBytes
+	return isMeasured(s.cluster, v) && used.DiskBytes > quota.DiskBytes
 }
 
 // pauseWriters pauses the sandboxes that may write to a volume. Nothing else limits a volume without a size. If a pause fails, the next

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -12,18 +13,18 @@ const limitedSize = 10 << 30
 
 // reserveQuota counts a new volume in its project's quota. In a project with a disk quota, a volume without a size gets limitedSize. The
 // returned function undoes the reservation if it is passed an error that rules out a record. Errors: ErrExhausted.
-func (s *Manager) reserveQuota(v *types.Volume) (give func(error), err error) {
-	quota, _ := s.cluster.Quotas.Of(v.Project)
+func reserveQuota(cl *cluster.Cluster, v *types.Volume) (give func(error), err error) {
+	quota, _ := cl.Quotas.Of(v.Project)
 	if v.SizeBytes == 0 && quota.DiskBytes > 0 {
 		v.SizeBytes = limitedSize
 	}
 	p, bytes := v.Project, v.SizeBytes
-	if err := s.cluster.Quotas.ChargeDisk(p, bytes); err != nil {
+	if err := cl.Quotas.ChargeDisk(p, bytes); err != nil {
 		return nil, err
 	}
 	return func(err error) {
 		if err != nil && !errors.Is(err, store.ErrUnconfirmed) {
-			s.cluster.Quotas.RefundDisk(p, bytes)
+			cl.Quotas.RefundDisk(p, bytes)
 		}
 	}, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
 // maxListing limits the nodes that are asked for their volumes concurrently.
@@ -80,9 +81,9 @@ func (inv *inventory) owner(v *types.Volume, mountedOn types.NodeID) types.NodeI
 }
 
 // mountedOn returns the node of a sandbox that mounts a volume, or "".
-func (s *Manager) mountedOn(users []User) types.NodeID {
+func mountedOn(cl *cluster.Cluster, users []User) types.NodeID {
 	for _, u := range users {
-		if box, ok := s.cluster.Index.Get(u.Sandbox); ok {
+		if box, ok := cl.Index.Get(u.Sandbox); ok {
 			return box.NodeID
 		}
 	}
@@ -110,7 +111,7 @@ func (s *Manager) Reconcile(ctx context.Context) (Differences, error) {
 	var out Differences
 	used := s.users()
 	for _, v := range records {
-		switch owner := inv.owner(&v, s.mountedOn(used[v.ID])); {
+		switch owner := inv.owner(&v, mountedOn(s.cluster, used[v.ID])); {
 		case v.Removing || s.isLocked(v.ID):
 		case owner == "" && v.NodeLocal() && (inv.listed[v.Node] || !s.cluster.Nodes.Has(v.Node) && !v.Recoverable()):
 			out.Missing = append(out.Missing, v)
@@ -123,7 +124,7 @@ func (s *Manager) Reconcile(ctx context.Context) (Differences, error) {
 		if _, created := s.cfg.Records.VolumeOf(id); !created && id.Valid() {
 			v := types.Volume{ID: id}
 			node := inv.owner(&v, "")
-			if at := s.mountedOn(used[id]); copies[at] != nil {
+			if at := mountedOn(s.cluster, used[id]); copies[at] != nil {
 				node = at
 			}
 			out.Unrecorded = append(out.Unrecorded, volumeFromWire(node, copies[node]))

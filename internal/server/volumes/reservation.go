@@ -190,11 +190,11 @@ func (s *Manager) reachable(v *types.Volume) error {
 }
 
 // awaitUsers waits, after a server start, for the reports of the nodes that may have a volume mounted. Errors: ErrUnavailable.
-func (s *Manager) awaitUsers(ctx context.Context, v *types.Volume) error {
+func awaitUsers(ctx context.Context, cl *cluster.Cluster, v *types.Volume) error {
 	if v.MultiNode() {
-		return s.cluster.AwaitReports(ctx)
+		return cl.AwaitReports(ctx)
 	}
-	return s.cluster.AwaitNode(ctx, v.Node)
+	return cl.AwaitNode(ctx, v.Node)
 }
 
 // acquire claims all volumes of a reservation, or none.

@@ -140,7 +140,7 @@ func (s *Manager) Create(ctx context.Context, req Request) (types.Volume, error)
 	if _, taken := s.cfg.Records.VolumeNamed(v.Project, v.Name); taken {
 		return types.Volume{}, &types.VolumeExistsError{Name: v.Name}
 	}
-	undo, err := s.reserveQuota(&v)
+	undo, err := reserveQuota(s.cluster, &v)
 	if err != nil {
 		return types.Volume{}, fmt.Errorf("create volume %s: %w", v.Name, err)
 	}
@@ -312,7 +312,7 @@ func (s *Manager) Remove(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.awaitUsers(ctx, &v); err != nil {
+	if err := awaitUsers(ctx, s.cluster, &v); err != nil {
 		return err
 	}
 	release, err := s.lock(&v, exclusive)

@@ -87,12 +87,16 @@ func vmAccessRoutes(s *server.Server) []httpio.Route {
 }
 
 func (h *vmAccessHandler) console(w http.ResponseWriter, r *http.Request) error {
-	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) { return h.vms.Console(ctx, r.PathValue("id")) })
+	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) {
+		return h.vms.Streams.Console(ctx, r.PathValue("id"))
+	})
 }
 
 // screen forwards RFB, the protocol of VNC viewers such as noVNC.
 func (h *vmAccessHandler) screen(w http.ResponseWriter, r *http.Request) error {
-	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) { return h.vms.Screen(ctx, r.PathValue("id")) })
+	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) {
+		return h.vms.Streams.Screen(ctx, r.PathValue("id"))
+	})
 }
 
 // createTicket issues a single-use ticket for the console or the screen, for clients that cannot set headers.
@@ -122,7 +126,7 @@ func (h *vmAccessHandler) dial(w http.ResponseWriter, r *http.Request) error {
 		return errdefs.Invalidf("port %.20q: must be a number", r.PathValue("port"))
 	}
 	return proxyWebSocket(w, r, func(ctx context.Context) (io.ReadWriteCloser, error) {
-		return h.vms.Dial(ctx, r.PathValue("id"), port)
+		return h.vms.Streams.Dial(ctx, r.PathValue("id"), port)
 	})
 }
 
@@ -153,7 +157,7 @@ func proxyWebSocket(w http.ResponseWriter, r *http.Request, open func(context.Co
 }
 
 func (h *vmAccessHandler) screenshot(w http.ResponseWriter, r *http.Request) error {
-	picture, err := h.vms.Screenshot(r.Context(), r.PathValue("id"))
+	picture, err := h.vms.Streams.Screenshot(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return err
 	}
