@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
@@ -152,7 +153,7 @@ func spawn(cfg *Config, s sockets) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer closeFiles(files)
+	defer closefds.All(files)
 	cmd := exec.Command(cfg.Program, logs, strconv.Itoa(len(s))) //nolint:gosec,noctx // this binary, which must outlive the daemon
 	cmd.Args[0], cmd.Dir, cmd.Env = processName, "/", []string{} // the daemon's environment may have credentials
 	cmd.Stderr, cmd.ExtraFiles = output, append([]*os.File{control}, files...)

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
 )
 
@@ -83,18 +84,12 @@ func (s sockets) files() ([]*os.File, error) {
 	for _, fd := range s {
 		dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
-			closeFiles(out)
+			closefds.All(out)
 			return nil, fmt.Errorf("duplicate a socket: %w", err)
 		}
 		out = append(out, os.NewFile(uintptr(dup), "socket"))
 	}
 	return out, nil
-}
-
-func closeFiles(files []*os.File) {
-	for _, f := range files {
-		_ = f.Close() // nothing was written
-	}
 }
 
 // inputs returns duplicates of the sockets in the form that the filter serves.
@@ -103,7 +98,7 @@ func (s sockets) inputs() (in filter.Sockets, err error) {
 	if err != nil {
 		return in, err
 	}
-	defer closeFiles(files[:socketPacketLog]) // package net makes its own duplicates
+	defer closefds.All(files[:socketPacketLog]) // package net makes its own duplicates
 	if len(files) > socketPacketLog {
 		in.Packets = files[socketPacketLog]
 	}
