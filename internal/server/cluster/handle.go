@@ -39,7 +39,7 @@ func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, erro
 	wait, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
 	defer cancel()
 	box, err := c.awaitArrival(wait, id)
-	if err == nil && c.awaitRestart(wait, box.NodeID) {
+	if err == nil && c.AwaitRestart(wait, box.NodeID) {
 		box, err = c.awaitArrival(wait, id)
 	}
 	if err != nil {
@@ -55,9 +55,9 @@ func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, erro
 // restartWait is how long a request waits for a planned restart of a node's daemon.
 const restartWait = 10 * time.Second
 
-// awaitRestart waits for a cordoned node that has announced its shutdown and disconnected, as it does in an upgrade. It reports whether it
+// AwaitRestart waits for a cordoned node that has announced its shutdown and disconnected, as it does in an upgrade. It reports whether it
 // has waited.
-func (c *Cluster) awaitRestart(ctx context.Context, node types.NodeID) (waited bool) {
+func (c *Cluster) AwaitRestart(ctx context.Context, node types.NodeID) (waited bool) {
 	for end := time.Now().Add(restartWait); c.Nodes.isRestarting(node) && time.Now().Before(end); waited = true {
 		if _, connected := c.agents.Agent(node); connected || !retry.Wait(ctx, pollInterval) {
 			break

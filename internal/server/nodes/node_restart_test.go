@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
 func TestKillWhileTheNodeRestarts(t *testing.T) {
@@ -71,4 +72,26 @@ func TestRequestWaitsForAPlannedRestart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestKillOfAVolumesWriterIsNotDeferred keeps the volume from another sandbox while the first one may be writing to it.
+func TestKillOfAVolumesWriterIsNotDeferred(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, req := servertest.NewRunningCluster(t), servertest.MinuteRequest()
+		if _, err := c.Volumes.Create(t.Context(), volumes.Request{Name: "data"}); err != nil {
+			t.Fatal(err)
+		}
+		req.Volumes = []volumes.MountRequest{{Volume: "data", Path: "/data"}}
+		box := servertest.MustCreate(t, c, req)
+		c.Agents.Set(c.Node.ID, nil)
+		if err := c.Sandboxes.Kill(t.Context(), box.ID); !errors.Is(err, errdefs.ErrUnavailable) {
+			t.Errorf("kill on a disconnected node: %v, want ErrUnavailable", err)
+		}
+		c.Cluster.Nodes.SetSettings(c.Node.ID, types.NodeSettings{Cordoned: true})
+		c.Cluster.Nodes.MarkStopping(c.Node.ID)
+		time.AfterFunc(3*time.Second, func() { c.Agents.Set(c.Node.ID, c.Node) })
+		if err := c.Sandboxes.Kill(t.Context(), box.ID); err != nil || c.Node.Has(box.ID) != agentv1.State_STATE_UNSPECIFIED {
+			t.Errorf("kill during an upgrade: %v, and the node has the sandbox as %s", err, c.Node.Has(box.ID))
+		}
+	})
 }

@@ -41,6 +41,10 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if c.cluster.Nodes.IsDown(box.NodeID) && box.State != types.StateFailed || isStuck(c.cluster, box) {
 		return c.cluster.KillLater(ctx, box)
 	}
+	mayDefer := !c.cluster.Limits.Standalone && len(box.Volumes) == 0 // its volumes would be free while it still writes to them
+	if !mayDefer {
+		c.cluster.AwaitRestart(ctx, box.NodeID)
+	}
 	err = c.KillAt(ctx, box.NodeID, id)
 	switch {
 	case errors.Is(err, errdefs.ErrNotFound) && gone: // its node has lost it, and it can no longer be recovered
@@ -50,7 +54,7 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	case errors.Is(err, errdefs.ErrNotFound):
 		c.cluster.MarkDeleted(id, "its node no longer has it")
 		return cluster.NotFound(id)
-	case errors.Is(err, errdefs.ErrUnavailable) && !c.cluster.Limits.Standalone: // the node's daemon may be restarting
+	case errors.Is(err, errdefs.ErrUnavailable) && mayDefer: // the node's daemon may be restarting
 		return c.cluster.KillLater(ctx, box)
 	case err != nil:
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
