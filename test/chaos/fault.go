@@ -50,6 +50,8 @@ func (r *Run) take(ctx context.Context, s step) error {
 	switch s.fault.Kind {
 	case Kill, Power:
 		return r.stop(ctx, s, m)
+	case Replace:
+		return r.replace(ctx, s, m)
 	case Halt:
 		return syscall.Kill(m.PID(), pick(s.begin, syscall.SIGSTOP, syscall.SIGCONT))
 	case Freeze:

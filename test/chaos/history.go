@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -33,12 +34,15 @@ type request struct {
 
 type verb string
 
-// The verbs. add fails if the record exists. set and remove fail if it does not.
+// The verbs. add fails if the record exists. set and remove fail if it does not. release removes the record if it has the request's
+// value. claim is an add that also succeeds if the record has that value.
 const (
-	add    verb = "add"
-	set    verb = "set"
-	remove verb = "remove"
-	get    verb = "get"
+	add     verb = "add"
+	set     verb = "set"
+	remove  verb = "remove"
+	get     verb = "get"
+	release verb = "release"
+	claim   verb = "claim"
 )
 
 // response is the outcome of a request. If it is unknown, the request may take effect at any later time, or never.
@@ -52,6 +56,10 @@ func apply(value int64, in request) (response, int64) {
 	switch {
 	case in.verb == get:
 		return response{value: value}, value
+	case in.verb == release:
+		return response{}, pick(value == in.value, absent, value)
+	case in.verb == claim:
+		return response{failed: value != absent && value != in.value}, in.value
 	case (in.verb == add) != (value == absent):
 		return response{failed: true}, value
 	}
@@ -109,7 +117,7 @@ func (o *object) check() error {
 	}
 	var lines strings.Builder
 	for _, op := range o.history {
-		fmt.Fprintf(&lines, "\n%s to %s: %+v: %+v", time.Duration(op.Call), time.Duration(op.Return), op.Input, op.Output)
+		fmt.Fprintf(&lines, "\n%s to %s: %+v: %+v %v", time.Duration(op.Call), time.Duration(op.Return), op.Input, op.Output, cmp.Or[any](op.Metadata, ""))
 	}
 	return fmt.Errorf("the check of a %s that began at %s has the result %s:%s", o.kind, o.began.Format(time.RFC3339Nano), result, &lines)
 }

@@ -106,6 +106,14 @@ func (l *Ledger) Excuse(ids ...string) {
 	}
 }
 
+// IsExcused reports whether Excuse was called for a sandbox.
+func (l *Ledger) IsExcused(id string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, ok := l.excused[id]
+	return ok
+}
+
 const (
 	// early is how long before its timeout a sandbox may end. It is the tolerated clock skew.
 	early = 3 * time.Second

@@ -35,6 +35,8 @@ const (
 	Drain Kind = "drain"
 	// StepDown makes the target the leader. It is not a failure either.
 	StepDown Kind = "step-down"
+	// Replace kills one of several servers and deletes its state. The host then joins as a new server.
+	Replace Kind = "replace"
 	// Clock shifts the daemon's wall clock by Step. It can overlap with other faults on the same host.
 	Clock Kind = "clock"
 )
@@ -147,9 +149,9 @@ func serverCards() []card {
 
 // planner draws faults from a shuffled deck, so that all cards appear before any repeats.
 type planner struct {
-	rng, clockRNG *rand.Rand
-	setup         Setup
-	rest          []card
+	rng, clockRNG, replaceRNG *rand.Rand
+	setup                     Setup
+	rest                      []card
 	// clocks are the roles of the targets of the next clock faults.
 	clocks []string
 	// busy maps each host to the end of its current fault.
@@ -158,12 +160,15 @@ type planner struct {
 
 // Make returns the plan for a seed. The same seed and setup produce the same plan.
 func Make(seed uint64, s Setup) []Round {
-	p := &planner{rng: rand.New(rand.NewPCG(seed, 0)), clockRNG: rand.New(rand.NewPCG(seed, 1)), setup: s} //nolint:gosec // it must be reproducible
+	p := &planner{rng: rand.New(rand.NewPCG(seed, 0)), clockRNG: rand.New(rand.NewPCG(seed, 1)), replaceRNG: rand.New(rand.NewPCG(seed, 2)), setup: s} //nolint:gosec // it must be reproducible
 	rounds := make([]Round, max(1, int(s.Total/ActiveTime)))
 	for i := range rounds {
 		rounds[i] = Round{Faults: p.faults(), Load: p.load()}
 		if s.Clock {
 			rounds[i].Faults = inOrder(append(rounds[i].Faults, p.steps()...))
+		}
+		if s.Servers > 1 && i%replaceEvery == 1 {
+			rounds[i].Faults = withReplacement(rounds[i].Faults, p.replaceRNG, s)
 		}
 	}
 	return rounds

@@ -76,6 +76,22 @@ func TestPlanWithoutClocks(t *testing.T) {
 	}
 }
 
+// A minute with three servers has one replacement, which no other fault of that host overlaps.
+func TestPlanReplacesAServer(t *testing.T) {
+	for seed := range uint64(50) {
+		faults := Make(seed, Setup{Total: time.Minute, Nodes: 1, Servers: 3, Slots: 1, Clock: true})[1].Faults
+		at := slices.IndexFunc(faults, func(f Fault) bool { return f.Kind == Replace })
+		if at < 0 {
+			t.Fatalf("seed %d: no replacement", seed)
+		}
+		for i, f := range faults {
+			if i != at && !f.Kind.planned() && touch(f, faults[at]) && f.At+f.For >= faults[at].At {
+				t.Errorf("seed %d: %+v overlaps with %+v", seed, f, faults[at])
+			}
+		}
+	}
+}
+
 // The plan that `make test` runs covers every kind of fault on every role.
 func TestPlanOfCI(t *testing.T) {
 	const seed = 5

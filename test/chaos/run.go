@@ -93,6 +93,11 @@ func NewRun(tb testing.TB, c *harness.Cluster, spare int) *Run {
 	}
 	tb.Cleanup(r.user.close)
 	r.makeNetworks(r.user.api)
+	if r.servers != nil {
+		if err := r.prepareContention(tb.Context()); err != nil {
+			tb.Fatal(err)
+		}
+	}
 	return r
 }
 
@@ -168,6 +173,7 @@ func (r *Run) active(round Round) {
 	watch.Go(func() { r.watch(ctx) })
 	if r.servers != nil {
 		slots.Go(func() { r.servers.record(ctx, r.round, began.Add(ActiveTime)) })
+		slots.Go(func() { r.contend(ctx, r.round, began.Add(ActiveTime)) })
 	}
 	for _, s := range steps(round.Faults) {
 		pause(ctx, time.Until(began.Add(s.at)))
@@ -272,6 +278,9 @@ func (r *Run) check(ctx context.Context) (*View, []Violation) {
 		return nil, found
 	}
 	if found := r.checkServers(ctx); len(found) > 0 {
+		return nil, found
+	}
+	if found := r.sweep(ctx); len(found) > 0 {
 		return nil, found
 	}
 	v, err := r.look(ctx)

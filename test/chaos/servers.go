@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
@@ -22,11 +23,15 @@ type servers struct {
 	// url is a load balancer in front of all servers. api uses it.
 	url string
 	api *client.Client
-	// terms has the highest term that each host has stored. term is the leader's at the last check.
-	terms map[string]types.Term
-	term  string
+	// term is the leader's at the last check.
+	term string
 	// objects are the records that the current round changes.
-	objects []*object
+	objects    []*object
+	contention *contention
+
+	mu sync.Mutex
+	// terms has the highest term that each host has stored.
+	terms map[string]types.Term
 }
 
 func newServers(c *harness.Cluster) *servers {
@@ -36,6 +41,8 @@ func newServers(c *harness.Cluster) *servers {
 
 // checkTerms returns a violation for each host whose stored term has fallen.
 func (s *servers) checkTerms(hosts []*harness.Machine) (out []Violation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, m := range hosts {
 		for _, path := range []string{filepath.Join(m.DataDir(), "server", "term.json"), join.TermPath(m.DataDir())} {
 			var state leader.State
@@ -60,13 +67,13 @@ func (r *Run) stepDown(ctx context.Context, f Fault) {
 	r.note(event{What: "step-down", Err: text(err)})
 }
 
-// checkServers checks that all servers are ready, and that they have lost no audit record or event.
+// checkServers checks that all servers are ready voters, and that they have lost no audit record or event.
 func (r *Run) checkServers(ctx context.Context) []Violation {
 	if r.servers == nil {
 		return nil
 	}
 	all, err := r.user.api.ListServers(ctx)
-	if err != nil || slices.ContainsFunc(all.Servers, func(s client.Server) bool { return s.State != "ready" }) {
+	if err != nil || len(all.Servers) != len(r.cluster.Servers) || slices.ContainsFunc(all.Servers, func(s client.Server) bool { return s.State != "ready" || s.Role == "learner" }) {
 		return []Violation{{Rule: "stuck", Text: fmt.Sprintf("the servers are %+v: %v", all, err)}}
 	}
 	r.mu.Lock()
@@ -104,6 +111,8 @@ func (r *Run) checkHistories(ctx context.Context) {
 	}
 	for _, o := range r.servers.objects {
 		o.call(ctx, 0, request{verb: get}) // what was acknowledged must still be there
+	}
+	for _, o := range append(r.servers.objects, r.contended(ctx)...) {
 		if err := o.check(); err != nil {
 			r.violated(Violation{Rule: "linearizable", Text: err.Error()})
 		}
@@ -111,5 +120,5 @@ func (r *Run) checkHistories(ctx context.Context) {
 		r.counts["history of "+o.kind] += len(o.history)
 		r.mu.Unlock()
 	}
-	r.servers.objects = nil
+	r.servers.objects, r.servers.contention = nil, nil
 }
