@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -120,6 +121,39 @@ func TestFiveServers(t *testing.T) {
 	leader.Again()
 	c.Leader()
 	pinnedSandbox(t, c, "", c.Nodes[0])
+}
+
+// TestWokenLeaderDropsAbandonedWrites leaves writes in the sockets of a frozen leader: from a standby, its API port and its Unix socket.
+func TestWokenLeaderDropsAbandonedWrites(t *testing.T) {
+	c := threeServers(t, harness.Shape{})
+	old, key := c.Leader(), c.AdminKey()
+	old.Stop()
+	direct := old.HTTP()
+	var writes sync.WaitGroup
+	ctx, giveUp := context.WithTimeout(t.Context(), time.Second/2) // before a standby can have a new leader
+	defer giveUp()
+	for _, m := range c.Servers {
+		writes.Go(func() { _, _ = m.Client().CreateProject(ctx, client.CreateProjectRequest{Name: "via-" + m.Name}) })
+	}
+	writes.Go(func() {
+		req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:3000/v1/projects", strings.NewReader(`{"name": "via-port"}`))
+		req.Header.Set("X-Api-Key", key)
+		if resp, err := direct.Do(req); err == nil {
+			t.Errorf("the frozen leader responded: %s, %v", resp.Status, resp.Body.Close())
+		}
+	})
+	writes.Wait()
+	c.Leader(c.Others(old)...)
+	before := persist(t, c.Client().ListProjects)
+	old.Cont()
+	c.Leader()
+	persist(t, func(ctx context.Context) (client.Project, error) { // it follows the abandoned ones
+		_, _ = old.Client().CreateProject(ctx, client.CreateProjectRequest{Name: "later"})
+		return old.Client().GetProject(ctx, "later")
+	})
+	if after := persist(t, c.Client().ListProjects); len(after) != len(before)+1 {
+		t.Errorf("projects after the old leader has woken: %+v; before: %+v", after, before)
+	}
 }
 
 // TestLeaderWithAStalledDisk blocks all writes of the leader, which still responds on the network.

@@ -114,6 +114,39 @@ func TestDroppedServersFormNoCluster(t *testing.T) {
 	startOld()
 }
 
+// TestRemovedServer removes a server that cannot learn of it, and which must not forward requests. It later recovers the cluster on that server.
+func TestRemovedServer(t *testing.T) {
+	c := threeServers(t, harness.Shape{})
+	removed := c.Others(c.Server)[0]
+	persist(t, func(ctx context.Context) (client.Project, error) {
+		_, _ = c.Client().CreateProject(ctx, client.CreateProjectRequest{Name: "kept"})
+		return removed.Client().GetProject(ctx, "kept")
+	})
+	awaitSameAudit(t, c.Servers...)
+	out, code := removed.Run(t.Context(), "nft", "table inet closed { chain in { type filter hook input priority 0; tcp dport 3008 drop; tcp sport 3008 drop; }; }")
+	hasAll(t, out, code, 0)
+	c.Servers = c.Others(removed)
+	c.Wait("the removal", func(ctx context.Context) bool {
+		err := c.Leader().Client().RemoveServer(ctx, removed.Name, true)
+		return err == nil || client.IsNotFound(err)
+	})
+	_, err := removed.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: "forwarded"})
+	if _, getErr := c.Leader().Client().GetProject(t.Context(), "forwarded"); err == nil || !client.IsNotFound(getErr) {
+		t.Errorf("a write through the removed server: %v; at the leader: %v", err, getErr)
+	}
+	out, code = removed.Run(t.Context(), "nft", "delete table inet closed")
+	hasAll(t, out, code, 0)
+	c.Wait("the removed server to stop", func(context.Context) bool { return len(removed.LogLines("was removed from the cluster", 1)) > 0 })
+
+	for _, m := range append(c.Servers, removed) {
+		m.Kill()
+	}
+	out, code = try(t, removed, "server", "recover")
+	hasAll(t, out, code, 0, "this server is now the only one")
+	removed.Again()
+	persist(t, func(ctx context.Context) (client.Project, error) { return removed.Client().GetProject(ctx, "kept") })
+}
+
 // TestServersJoinAndLeave covers concurrent, rejected and abandoned joins, a node that becomes a server, and each way to remove one.
 func TestServersJoinAndLeave(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}})

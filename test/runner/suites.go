@@ -170,14 +170,14 @@ func fullSuites() []suite {
 			tests: []string{
 				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
 				"TestTermsLeakNothing", "TestReleasedClusterGrows", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner",
-				"TestLeaderWithAClosedPort", "TestBackupsOfThreeServers",
+				"TestLeaderWithAClosedPort", "TestBackupsOfThreeServers", "TestWokenLeaderDropsAbandonedWrites",
 			},
 		},
 		{
 			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
 			tests: []string{
 				"TestLostQuorum", "TestDroppedServersFormNoCluster", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows",
-				"TestNoRequestFailsInAHandover",
+				"TestNoRequestFailsInAHandover", "TestRemovedServer",
 			},
 		},
 		{
