@@ -56,5 +56,5 @@ func TestRestoreOnANewHost(t *testing.T) {
 	next.ok("cloister restore finish --yes; cloister backup create", "finished", "created")
 
 	next.ok("cloister reset -i hosts.ini --yes --force", "nothing of Cloister is left")
-	next.fails("ls -d /etc/passphrase /etc/cloister* /var/lib/cloister /usr/local/bin/cloister 2>/dev/null | grep .")
+	next.lacks("/etc/passphrase /etc/cloister* /var/lib/cloister /usr/local/bin/cloister")
 }

@@ -62,7 +62,7 @@ func TestCommandsActOnTheUnit(t *testing.T) {
 	srv.unit("inactive disabled")
 	for _, h := range []host{srv, n1} {
 		h.ok("cloister reset --yes --force", "nothing of Cloister is left")
-		h.fails("ls -d /srv/data /etc/cloister.yaml /usr/local/bin/cloister /etc/systemd/system/cloister.service 2>/dev/null | grep .")
+		h.lacks("/srv/data /etc/cloister.yaml /usr/local/bin/cloister /etc/systemd/system/cloister.service")
 	}
 }
 
@@ -80,7 +80,7 @@ func TestServerIsReplaced(t *testing.T) {
 	next := newHost(t, lab, "next")
 	next.Write("/root/hosts.ini", inventory(next, "ip="+next.Addr.String(), n1))
 	next.fails(install, "n1 is a member of cluster", "restore a backup on next")
-	next.fails("ls /usr/local/bin/cloister /var/lib/cloister/server 2>/dev/null | grep .")
+	next.lacks("/usr/local/bin/cloister /var/lib/cloister/server")
 
 	next.ok("mkdir -p /var/lib/cloister; tar -C /var/lib/cloister -xzf " + backup)
 	next.ok(install, "keeping the settings of the last --config", "n1 node server-address", "The cluster is ready")

@@ -237,7 +237,7 @@ func (m *manual) oneHost(t *testing.T) {
 	m.find(t, "uninstall", "down --purge").rest(h)
 	m.find(t, "uninstall", "sudo cloister reset").rest(h)
 	m.find(t, "uninstall", "rm -f").rest(h)
-	h.fails("ls -d /var/lib/cloister /usr/local/bin/cloister 2>/dev/null | grep .")
+	h.lacks("/var/lib/cloister /usr/local/bin/cloister")
 
 	withGo := m.find(t, "install", "go install")
 	withGo.omit(t, "go install")

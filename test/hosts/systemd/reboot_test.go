@@ -49,7 +49,7 @@ func TestEnvFileHostsSurviveReboot(t *testing.T) {
 	n1.ok("cloister join --env-file .env --detach --no-service")
 	n1.unit("inactive disabled")
 	srv.ok("cloister reset --yes --force", "nothing of Cloister is left")
-	srv.fails("ls -d /srv/data /etc/cloister /usr/local/bin/cloister /etc/systemd/system/cloister.service 2>/dev/null | grep .")
+	srv.lacks("/srv/data /etc/cloister /usr/local/bin/cloister /etc/systemd/system/cloister.service")
 }
 
 // TestLaunchedHostsSurviveReboot reboots a host while it waits for the founder, and both hosts once they are a cluster.

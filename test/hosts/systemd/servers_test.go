@@ -83,7 +83,7 @@ func TestInstallSeveralServers(t *testing.T) {
 	n1.fails("cloister reset -i hosts.ini --yes --limit 's*'", "node n1 would have no server")
 	n1.ok(binary+" reset -i hosts.ini --yes", "nothing of Cloister is left")
 	for _, h := range []host{s1, s2, s3, n1} {
-		h.fails("ls -d /var/lib/cloister /usr/local/bin/cloister 2>/dev/null | grep .")
+		h.lacks("/var/lib/cloister /usr/local/bin/cloister")
 	}
 }
 

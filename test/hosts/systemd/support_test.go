@@ -45,6 +45,14 @@ func (h host) fails(script string, want ...string) string {
 	return out
 }
 
+// lacks checks that no file matches any of some shell patterns.
+func (h host) lacks(patterns string) {
+	h.t.Helper()
+	if found := h.ok("ls -d " + patterns + " 2>/dev/null || :"); found != "" {
+		h.t.Fatalf("%s still has:\n%s", h.Name, found)
+	}
+}
+
 // contains ignores the width of table columns.
 func (h host) contains(script, out string, want []string) {
 	h.t.Helper()
