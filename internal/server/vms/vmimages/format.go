@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/qcow2"
+	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 	maxUnpacked = 256 << 30
 	// maxLayers limits nested compression, archiving and conversion, such as a VMDK in a gzipped tar archive.
 	maxLayers = 3
-	// copyBytes is the block size for writes. A block of zeros becomes a hole.
+	// copyBytes is the size of the chunks for which space is reserved.
 	copyBytes = 1 << 20
 	// maxWindow limits the memory that decompression may use. `xz -9` needs 64 MiB, and `zstd --long` 128 MiB.
 	maxWindow = 128 << 20
@@ -149,7 +150,7 @@ func unpack(ctx context.Context, k *kind, path string, to *os.File, space *scrat
 	}
 	from, err := k.unpack(f, info.Size())
 	if err == nil {
-		err = writeSparse(contextReader{ctx, from}, to, space)
+		err = writeReserved(contextReader{ctx, from}, to, space)
 	}
 	if errors.Is(err, xz.ErrMemlimit) || errors.Is(err, zstd.ErrWindowSizeExceeded) {
 		return errdefs.Invalidf("unpack %s: the file needs more than %d MiB of memory to decompress; decompress it first", k.name, maxWindow>>20)
@@ -163,23 +164,23 @@ func unpack(ctx context.Context, k *kind, path string, to *os.File, space *scrat
 	return err
 }
 
-// writeSparse copies a stream to a file and leaves holes for blocks of zeros.
-func writeSparse(from io.Reader, to *os.File, space *scratch) error {
-	buf, zeros := make([]byte, copyBytes), make([]byte, copyBytes)
+// writeReserved copies a stream to a sparse file, and reserves the space for each chunk that is not all zeros.
+func writeReserved(from io.Reader, to *os.File, space *scratch) error {
+	w, buf, zeros := &sparse.Writer{File: to}, make([]byte, copyBytes), make([]byte, copyBytes)
 	for at := int64(0); ; {
 		n, err := fill(from, buf)
-		if n > 0 && !bytes.Equal(buf[:n], zeros[:n]) {
+		if !bytes.Equal(buf[:n], zeros[:n]) {
 			if err := space.take(int64(n)); err != nil {
 				return err
 			}
-			if _, err := to.WriteAt(buf[:n], at); err != nil {
-				return err
-			}
+		}
+		if _, err := w.Write(buf[:n]); err != nil {
+			return err
 		}
 		at += int64(n)
 		switch {
 		case errors.Is(err, io.EOF):
-			return to.Truncate(at)
+			return w.End()
 		case err != nil:
 			return err
 		case at > maxUnpacked:
