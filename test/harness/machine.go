@@ -111,7 +111,7 @@ func (m *Machine) Again(more ...string) {
 // AgainUntilExit repeats the last start of a daemon that is expected to exit, and returns its combined output and exit code.
 func (m *Machine) AgainUntilExit(ctx context.Context) (string, int) {
 	m.lab.tb.Helper()
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	last := m.starts[len(m.starts)-1]
 	return m.Run(ctx, "sh", slices.Concat([]string{"-c", `exec "$0" "$@" 2>&1`, m.binary, last[0]}, m.settings(), last[1:])...)
