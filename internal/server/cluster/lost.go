@@ -80,7 +80,9 @@ func (c *Cluster) loadLost(ctx context.Context, documents Documents) error {
 		box := &r.Sandbox
 		l.stored[box.ID] = r.version()
 		expired := r.StateBeforeLoss == "" && c.Started.Sub(box.EndedAt) > maxLostAge
-		if !expired && c.Nodes.Has(box.NodeID) && c.IsHome(box.NodeID, box.ID) && !c.Records.KillPending(box.ID) {
+		// A moved sandbox that cannot return has no placement anymore.
+		home := c.IsHome(box.NodeID, box.ID) || r.StateBeforeLoss == "" && !c.Records.Elsewhere(box.ID, box.NodeID)
+		if !expired && c.Nodes.Has(box.NodeID) && home && !c.Records.KillPending(box.ID) {
 			c.Index.Apply(&Entry{Sandbox: *box, StateBeforeLoss: r.StateBeforeLoss}, c.Started)
 		}
 	}

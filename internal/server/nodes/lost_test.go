@@ -140,3 +140,20 @@ func TestRecordOfALostSandboxIsDeleted(t *testing.T) {
 		})
 	}
 }
+
+// The server deletes the placement of a sandbox that has ended, so nothing else shows that the sandbox belonged to its last node.
+func TestMovedLostSandboxSurvivesTheLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLossCluster(t)
+		second := servertest.NewNode("bbbbbb")
+		c.Join(t, second)
+		_, err := c.Migration.Move(t.Context(), c.id)
+		c.check(err)
+		c.Node = second
+		c.nodeReportsTheLoss()
+		c.restart(t)
+		if got, err := c.Sandboxes.Get(t.Context(), c.id); err != nil || got.State != types.StateLost {
+			t.Errorf("the next leader has the sandbox as %q, %v", got.State, err)
+		}
+	})
+}
