@@ -89,9 +89,13 @@ func (mg *Migrator) MovedFromSilent() (out []types.Sandbox) {
 	return out
 }
 
-// AdoptMoved adopts the copies of MovedFromSilent. The caller must have confirmed that the silent nodes are lost.
-func (mg *Migrator) AdoptMoved(ctx context.Context) error {
+// AdoptMoved adopts the copies of MovedFromSilent that have moved from a node, or from any node if from is empty. The caller must have
+// confirmed that those nodes are lost.
+func (mg *Migrator) AdoptMoved(ctx context.Context, from types.NodeID) error {
 	for _, box := range mg.MovedFromSilent() {
+		if from != "" && mg.cluster.HomeOf(box.ID) != from {
+			continue
+		}
 		release, err := mg.cluster.Locks.Acquire(ctx, box.ID)
 		if err != nil {
 			return err

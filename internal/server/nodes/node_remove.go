@@ -56,6 +56,11 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 	if machines := ns.vms.CountOnNode(n.ID); machines > 0 && !force {
 		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; remove the VMs first, or abandon them with --force", n.Name, machines)
 	}
+	if ns.cluster.Restoring.Load() { // before an older replica can be recovered
+		if err := ns.migration.AdoptMoved(ctx, n.ID); err != nil {
+			return fmt.Errorf("remove node %s: %w", n.Name, err)
+		}
+	}
 	if err := ns.migration.RecoverAll(ctx, n.ID); err != nil {
 		if !force {
 			return fmt.Errorf("remove node %s: %w; use --force to abandon its paused sandboxes", n.Name, err)

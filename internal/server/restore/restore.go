@@ -172,7 +172,7 @@ func (m *Manager) Finish(ctx context.Context, force bool) error {
 		d := st.Differences[i]
 		return errdefs.Conflictf("finishing can delete data that is newer than the backup, such as that of %s %s: see `cloister restore status`", d.Kind, d.ID)
 	}
-	if err := m.cfg.Migration.AdoptMoved(ctx); err != nil { // before an older replica can be recovered
+	if err := m.cfg.Migration.AdoptMoved(ctx, ""); err != nil { // before an older replica can be recovered
 		return fmt.Errorf("finish the restore: %w", err)
 	}
 	if err := m.cfg.Documents.Delete(ctx, markerFile); err != nil {

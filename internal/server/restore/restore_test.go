@@ -374,3 +374,14 @@ func TestPausedSandboxMovedFromASilentNode(t *testing.T) {
 		f.wantOnlyOn(id, f.c, types.StatePaused)
 	})
 }
+
+func TestRemovalOfASilentNodeKeepsMovedSandboxes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		id := f.movedFromALostNode(false)
+		f.check(f.Nodes.RemoveNode(t.Context(), string(f.a.ID), true))
+		f.check(f.Restore.Finish(t.Context(), true))
+		f.wait(time.Minute, f.b, f.c)
+		f.wantOnlyOn(id, f.c, types.StatePaused)
+	})
+}
