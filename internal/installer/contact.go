@@ -17,9 +17,9 @@ func (f *Facts) serves() bool {
 	return len(f.Members) > 0 || f.ClusterID != "" && f.hasStore() && !f.replicated()
 }
 
-// lists reports whether a host is a member of this server's cluster.
+// lists reports whether a host is a member of this server's cluster. A server's proxy has the server's ID, and does not count as the server.
 func (f *Facts) lists(host *Facts) bool {
-	return slices.ContainsFunc(f.Members, func(m Member) bool { return m.ID == host.ID })
+	return slices.ContainsFunc(f.Members, func(m Member) bool { return m.ID == host.ID && (host.Role != RoleServer || m.Role == RoleServer) })
 }
 
 // contactOf returns the server through which the installer manages the cluster. It prefers a working server of the cluster to which most

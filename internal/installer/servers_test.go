@@ -23,6 +23,8 @@ func TestPlanOfSeveralServers(t *testing.T) {
 		f.ClusterID, f.Running = cluster, cluster != ""
 		return f
 	}
+	withProxy := single("x")
+	withProxy.Members = []Member{{ID: "b", Name: "b", Role: RoleProxy}} // a server's proxy has the server's ID
 	removed := replica("a")
 	removed.Removed = true
 	for name, tc := range map[string]struct {
@@ -41,6 +43,7 @@ func TestPlanOfSeveralServers(t *testing.T) {
 		"first has founded its own":       {[3]*Facts{single("y"), live("b"), live("c")}, [3]string{"is a member of cluster y"}},
 		"the single server is not first":  {[3]*Facts{{}, single("x"), {}}, [3]string{joins, "", joins}},
 		"recovered":                       {[3]*Facts{replica("a"), single("x"), {}}, [3]string{"join start", "", joins}},
+		"restored with an old proxy":      {[3]*Facts{withProxy, replica("b"), {}}, [3]string{"", "join start", joins}},
 		"recovered and stopped":           {[3]*Facts{replica("a"), single(""), replica("c")}, [3]string{separate, waits, waits}},
 		"recovered, but the old ones run": {[3]*Facts{single("x"), live("b"), live("c")}, [3]string{separate, waits, waits}},
 	} {

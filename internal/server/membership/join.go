@@ -52,6 +52,7 @@ type Records interface {
 	CheckToken(ctx context.Context, a store.Admission, now time.Time) (store.Token, error)
 	Member(ctx context.Context, m types.Member) (store.Member, error)
 	AdoptMember(ctx context.Context, m store.Member) (store.Member, error)
+	Servers(ctx context.Context) ([]types.Server, error)
 	roster
 }
 

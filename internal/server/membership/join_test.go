@@ -439,3 +439,27 @@ func TestReadmitAfterRestore(t *testing.T) {
 		}
 	}
 }
+
+// A server issues the certificates of its own node and proxy, and removing the server would leave their records behind.
+func TestMembersOfServersAreNotAdopted(t *testing.T) {
+	c := newJoinCluster(t)
+	c.Restart(t, func(cfg *server.Config) {
+		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = withServer{c.store}, c.store, c.authority, c.gate
+	})
+	c.Server.Cluster.Restoring.Store(true)
+	for _, m := range []types.Member{{Role: types.RoleProxy, ID: "server"}, {Role: types.RoleNode, ID: "bbbbbb"}, {Role: types.RoleNode, ID: "cccccc"}} {
+		if err := c.Membership.AdoptCaller(membership.WithMember(t.Context(), m), "", ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if all, err := c.Membership.ListMembers(t.Context()); err != nil || len(all) != 1 || all[0].ID != "cccccc" {
+		t.Errorf("members %+v, %v; want only the node that belongs to no server", all, err)
+	}
+}
+
+// withServer is a store that has the record of one server.
+type withServer struct{ *store.Store }
+
+func (withServer) Servers(context.Context) ([]types.Server, error) {
+	return []types.Server{{ID: "server", Node: "bbbbbb"}}, nil
+}

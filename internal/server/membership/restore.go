@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -21,6 +22,10 @@ func (ms *Manager) AdoptCaller(ctx context.Context, name, version string) error 
 	}
 	if _, err := ms.admission.members.Member(ctx, m); !errors.Is(err, errdefs.ErrNotFound) {
 		return err
+	}
+	servers, err := ms.admission.members.Servers(ctx)
+	if err != nil || slices.ContainsFunc(servers, func(s types.Server) bool { return m.ID == s.ID || m.ID == string(s.Node) }) {
+		return err // a server issues the certificates of its own proxy and node
 	}
 	now := time.Now().UTC()
 	adopted, err := ms.admission.members.AdoptMember(ctx, store.Member{
