@@ -86,6 +86,7 @@ func (d *daemon) buildSingleServer(ctx context.Context) error {
 	cfg.id = clusterID[:serverIDLen]
 	if cfg.term.Era, err = st.Era(ctx); err == nil && restore.IsPending(d.path("server")) {
 		cfg.term.Era, err = st.BeginEra(ctx, time.Now()) // members then reject the server from before the restore
+		err = errors.Join(err, files.history.BeginEra(ctx, cfg.term.Era))
 	}
 	if err != nil {
 		return fmt.Errorf("read the era: %w", err)

@@ -51,6 +51,8 @@ func TestBackupAndRestore(t *testing.T) {
 	run("", "volume", "cp", passphrase, "newer:/file")
 	run("", "volume", "create", "private", "--project", "research")
 
+	before := lastEventID(t, c)
+
 	c.Server.Kill()
 	if err := os.RemoveAll(c.Server.DataDir()); err != nil {
 		t.Fatal(err)
@@ -75,7 +77,19 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	run("private", "volume", "ls", "--project", "research")
 	run("match the nodes", "restore", "finish")
+	if after := lastEventID(t, c); after < before+1000 {
+		t.Errorf("the last event has the ID %d, and had %d before the restore; want a gap", after, before)
+	}
 	checkRestored(t, c, box, run)
+}
+
+func lastEventID(t *testing.T, c *harness.Cluster) int64 {
+	t.Helper()
+	all, err := c.Client().ListEvents(t.Context(), client.ListEventsOptions{})
+	if err != nil || len(all) == 0 {
+		t.Fatalf("%d events, %v", len(all), err)
+	}
+	return max(all[0].ID, all[len(all)-1].ID)
 }
 
 // checkRestored checks that everything from after the backup works.

@@ -183,6 +183,25 @@ func TestRetention(t *testing.T) {
 	}
 }
 
+func TestEraSkipsEventIDs(t *testing.T) {
+	h, now := open(t, Config{MaxEvents: 3}), time.Now()
+	for _, era := range []int64{2, 5, 4, 4} {
+		if err := errors.Join(h.BeginEra(t.Context(), era), h.insert(t.Context(), []*batch{{events: []Event{{Time: now, Type: "new"}}}}, 0)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := h.prune(t.Context(), now); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := h.Query(t.Context(), Query{}); err != nil || era == 5 && len(got) != 2 {
+			t.Errorf("in era %d: %v, %v; the gap must not count as events", era, ids(got), err)
+		}
+	}
+	got, err := h.Query(t.Context(), Query{})
+	if err != nil || len(got) != 3 || got[0].ID != 5_000_001 || got[2].ID != 5_000_003 {
+		t.Errorf("got %v, %v; want 5000001 to 5000003", ids(got), err)
+	}
+}
+
 func TestAppendErrors(t *testing.T) {
 	h := open(t, Config{})
 	if err := h.Append(t.Context(), []Event{{}}); !errors.Is(err, errdefs.ErrInvalid) {

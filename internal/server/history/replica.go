@@ -56,6 +56,22 @@ func (h *History) LastID(ctx context.Context) (id int64, err error) {
 	return id, nil
 }
 
+// idsPerEra is the number of event IDs between two eras. Eras are Unix times, so IDs stay below 2^53, which JavaScript can represent.
+const idsPerEra = 1_000_000
+
+// BeginEra makes the next event IDs higher than those of earlier eras. A restored history lacks the newest IDs, which cursors and the
+// receivers of webhooks have already seen.
+func (h *History) BeginEra(ctx context.Context, era int64) error {
+	_, err := h.write.ExecContext(ctx, "INSERT INTO sqlite_sequence SELECT 'events', 0 WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = 'events')")
+	if err == nil {
+		_, err = h.write.ExecContext(ctx, "UPDATE sqlite_sequence SET seq = max(seq, ?) WHERE name = 'events'", era*idsPerEra)
+	}
+	if err != nil {
+		return fmt.Errorf("skip the event IDs of earlier eras: %w", err)
+	}
+	return nil
+}
+
 // Replace atomically replaces the content and the position with those of a file that CopyTo wrote on another server.
 func (h *History) Replace(ctx context.Context, path string) (err error) {
 	conn, err := h.write.Conn(ctx)

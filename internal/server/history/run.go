@@ -154,9 +154,8 @@ func (h *History) prune(ctx context.Context, now time.Time) (int64, error) {
 		if err != nil {
 			return removed, err
 		}
-		// IDs are consecutive, so the newest ID determines the oldest one to retain.
 		byCount, err := h.pruneOnce(ctx, `DELETE FROM events WHERE id IN
-			(SELECT id FROM events WHERE id <= (SELECT max(id) FROM events) - ? ORDER BY id LIMIT ?)`, h.cfg.MaxEvents)
+			(SELECT id FROM events WHERE id <= (SELECT id FROM events ORDER BY id DESC LIMIT 1 OFFSET ?) ORDER BY id LIMIT ?)`, h.cfg.MaxEvents)
 		if err != nil {
 			return removed, err
 		}
