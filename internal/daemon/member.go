@@ -236,7 +236,7 @@ func (m *memberRole) start(ctx context.Context, loops *errgroup.Group) {
 func (m *memberRole) membership() cluster.Membership {
 	return cluster.Membership{
 		Member: m.identity.Member(), Name: m.choices.Name, ClusterID: m.identity.ClusterID(), Servers: m.servers(),
-		Connected: m.link.Connected(), Rejection: join.RejectionReason(m.link.Err()), ExpiresAt: m.identity.Expires(),
+		Connected: m.link.Connected(), Rejection: join.RejectionReason(m.link.Err()), ExpiresAt: m.identity.Expires(), OnServer: m.group != nil,
 	}
 }
 

@@ -44,12 +44,13 @@ func TestLostQuorum(t *testing.T) {
 	})
 	awaitWork(t, survivor, box.ID)
 	local := localSandbox(t, survivor)
-	out, code := try(t, survivor, "server", "rm", lost[0].Name)
-	if code == 0 || !strings.Contains(out, "no leader") {
-		t.Errorf("server rm without a quorum: exit code %d, %s", code, out)
+	for _, args := range [][]string{{"server", "rm", lost[0].Name}, {"key", "ls"}, {"backup", "create", t.TempDir(), "--backup-passphrase", "correct horse battery"}} {
+		if out, code := try(t, survivor, args...); code == 0 || !strings.Contains(out, "no leader") {
+			t.Errorf("%v without a quorum: exit code %d, %s", args, code, out)
+		}
 	}
 	survivor.Signal(syscall.SIGTERM)
-	out, code = try(t, survivor, "server", "recover")
+	out, code := try(t, survivor, "server", "recover")
 	hasAll(t, out, code, 0, "this server is now the only one", lost[0].Name, lost[1].Name)
 	survivor.Again()
 	c.Server = survivor

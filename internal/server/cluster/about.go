@@ -33,6 +33,8 @@ type Membership struct {
 	// Servers are the HOST:PORT addresses of the servers. Connected is true while one of them is reachable.
 	Servers   []string
 	Connected bool
+	// OnServer is set for the node of one of several servers. It serves local requests only while that server knows no leader.
+	OnServer bool
 	// Rejection explains why the servers reject this host, and what to do. It is empty if they accept it or are unreachable.
 	Rejection string
 	// ExpiresAt is when the host's certificate expires unless it is renewed.
@@ -41,6 +43,9 @@ type Membership struct {
 
 // ServerOnly returns ErrUnsupported for an operation that only a server can perform. what starts the message, as in "nodes are".
 func (m Membership) ServerOnly(what string) error {
+	if m.OnServer {
+		return errdefs.Unsupportedf("%s managed by the cluster, which has no leader: see `cloister server ls`", what)
+	}
 	if len(m.Servers) == 0 {
 		return errdefs.Unsupportedf("%s managed by the cluster, which this host has not joined yet", what)
 	}

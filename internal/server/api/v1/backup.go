@@ -61,7 +61,7 @@ func (h *backupHandler) checkRoot(r *http.Request) error {
 		return errdefs.Deniedf("a backup contains all secrets of the cluster: run `sudo cloister backup create` on the server")
 	}
 	if h.backups == nil {
-		return errdefs.Unsupportedf("this host is not a server: create the backup on the server")
+		return errdefs.Unsupportedf("this host is not a server, or the servers have no leader: see `cloister server ls` on a server")
 	}
 	return nil
 }
