@@ -178,7 +178,8 @@ func contentRows(w io.Writer, c *backup.Contents) {
 	if !c.CreatedAt.IsZero() {
 		command.Row(w, "created", fmt.Sprintf("%s on %s, version %s", command.Ago(c.CreatedAt), c.Host, c.Version))
 	}
-	command.Row(w, "records", fmt.Sprintf("keys: %d, joined nodes and proxies: %d, templates and snapshots: %d, volumes: %d, VMs: %d", c.Keys, c.Members, c.Templates, c.Volumes, c.VMs))
+	command.Row(w, "records", fmt.Sprintf("keys: %d, servers: %d, joined nodes and proxies: %d, templates and snapshots: %d, volumes: %d, VMs: %d",
+		c.Keys, c.Servers, c.Members, c.Templates, c.Volumes, c.VMs))
 	if len(c.MissingImages) > 0 {
 		command.Row(w, "warning", "the files of these VM disk images are not included: "+strings.Join(c.MissingImages, ", "))
 	}

@@ -63,6 +63,9 @@ func (bc commands) target(c *cobra.Command, args []string) (*target, error) {
 	given, t := at.Given(c.Flags(), bc.Environ), &target{}
 	useStdio := len(args) > 0 && args[0] == stdio
 	if len(args) > 0 && !useStdio {
+		if err := backup.CheckPath(args[0]); err != nil {
+			return nil, &command.UsageError{Err: err}
+		}
 		var location string
 		if location, t.name = backup.Split(args[0]); !strings.HasPrefix(location, config.S3Scheme) {
 			location, _ = filepath.Abs(location) // Load rejects a path that is still relative

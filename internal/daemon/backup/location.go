@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
@@ -49,6 +50,18 @@ type File struct {
 type Location struct {
 	path   string
 	bucket *s3.Bucket // nil for a directory
+}
+
+// CheckPath rejects text that would silently name another file: one with a control character, as from a script with CRLF line endings, or
+// a URL other than s3://. Errors: ErrInvalid.
+func CheckPath(text string) error {
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		return errdefs.Invalidf("the location %q contains a control character; check the line endings of your script", text)
+	}
+	if strings.Contains(text, "://") && !strings.HasPrefix(text, config.S3Scheme) {
+		return errdefs.Invalidf("the location %q must be a path, or start with %s in lowercase", text, config.S3Scheme)
+	}
+	return nil
 }
 
 // Split splits a path or an s3:// URL into a location and a file name. The name is empty for a directory, for text that ends in a

@@ -227,3 +227,14 @@ func TestLocations(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckPath(t *testing.T) {
+	for text, want := range map[string]error{
+		"/mnt/my backups/": nil, "s3://b/daily": nil,
+		"/mnt/backups\r": errdefs.ErrInvalid, "s3://b/daily\n": errdefs.ErrInvalid, "S3://b/daily": errdefs.ErrInvalid, "https://b/daily": errdefs.ErrInvalid,
+	} {
+		if err := backup.CheckPath(text); !errors.Is(err, want) {
+			t.Errorf("CheckPath(%q) = %v, want %v", text, err, want)
+		}
+	}
+}

@@ -22,6 +22,7 @@ type Contents struct {
 	Manifest
 	Keys      int `json:"keys"`
 	Members   int `json:"members"`
+	Servers   int `json:"servers"`
 	Templates int `json:"templates"`
 	Volumes   int `json:"volumes"`
 	VMs       int `json:"vms"`
@@ -98,13 +99,14 @@ func (c *Contents) count(ctx context.Context, st *store.Store, imageFiles map[st
 	templates, templatesErr := st.Templates(ctx)
 	id, idErr := st.ClusterID(ctx)
 	c.Keys, c.Members, c.Templates, c.ClusterID = len(keys), len(members), len(templates), id
-	c.Volumes, c.VMs = len(st.Volumes()), len(st.VMs())
+	servers, serversErr := st.Servers(ctx)
+	c.Servers, c.Volumes, c.VMs = max(1, len(servers)), len(st.Volumes()), len(st.VMs()) // a single server has no record
 	for _, im := range st.DiskImages() {
 		if file, name := strings.TrimPrefix(im.Digest, "sha256:"), im.Project.String()+"/"+im.Name; !imageFiles[file] {
 			c.MissingImages, c.missing[file] = append(c.MissingImages, name), append(c.missing[file], name)
 		}
 	}
-	return errors.Join(keysErr, membersErr, templatesErr, idErr)
+	return errors.Join(keysErr, membersErr, templatesErr, idErr, serversErr)
 }
 
 // checkLogs checks the history and the audit log.

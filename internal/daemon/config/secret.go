@@ -99,7 +99,10 @@ func readSecret(name string) (string, error) {
 		return "", fmt.Errorf("%s: %w", name, err)
 	}
 	text := strings.TrimRight(string(raw), "\n")
-	if text == "" || strings.Contains(text, "\n") {
+	if text == "" {
+		return "", fmt.Errorf("%s is empty: the secret must be the file's only line", name)
+	}
+	if strings.Contains(text, "\n") {
 		return "", fmt.Errorf("%s: the secret must be the file's only line", name)
 	}
 	return text, nil

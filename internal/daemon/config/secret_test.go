@@ -41,7 +41,7 @@ func TestInvalidSecretFiles(t *testing.T) {
 	}{
 		"both":      {[]string{"--registry-password", "a", "--registry-password-file", hush}, "set only one"},
 		"missing":   {[]string{"--registry-password-file", hush + "x"}, "no such file"},
-		"empty":     {[]string{"--registry-password-file", write(t, "\n")}, "only line"},
+		"empty":     {[]string{"--registry-password-file", write(t, "\n")}, "is empty"},
 		"two lines": {[]string{"--registry-password-file", write(t, "a\nb\n")}, "only line"},
 	} {
 		t.Run(name, func(t *testing.T) {
