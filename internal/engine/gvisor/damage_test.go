@@ -38,7 +38,7 @@ func TestDamage(t *testing.T) {
 func (p testEnv) startAgain(t *testing.T, s engine.Spec, dir string) error {
 	t.Helper()
 	e := p.open(t)
-	before := len(p.leakedResources(t))
+	files, processes := len(p.filesAndCgroups(t)), len(descendants())
 	s.ID, s.Checkpoint = types.NewSandboxID("testno"), dir
 	err := e.Start(testContext(t), s)
 	if err == nil {
@@ -46,7 +46,7 @@ func (p testEnv) startAgain(t *testing.T, s engine.Spec, dir string) error {
 			t.Error(err)
 		}
 	}
-	if left := p.leakedResources(t); len(left) != before {
+	if left := append(p.filesAndCgroups(t), awaitDescendants(processes)...); len(left) != files+processes {
 		t.Errorf("left: %v", left)
 	}
 	return err

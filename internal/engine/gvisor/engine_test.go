@@ -115,6 +115,11 @@ func (ws wires) attach(t *testing.T, s engine.Spec) engine.Spec {
 // leakedResources returns the files, cgroups and processes that the guests of p left on the host.
 func (p testEnv) leakedResources(t *testing.T) []string {
 	t.Helper()
+	return append(p.filesAndCgroups(t), awaitDescendants(0)...)
+}
+
+func (p testEnv) filesAndCgroups(t *testing.T) []string {
+	t.Helper()
 	var out []string
 	for _, dir := range []string{p.root, p.scratch, p.saves} {
 		entries, err := os.ReadDir(dir)
@@ -136,25 +141,26 @@ func (p testEnv) leakedResources(t *testing.T) []string {
 			}
 		}
 	}
-	return append(out, zombies(t)...)
+	return out
 }
 
-// zombies returns the unreaped descendants of this process, except launchers. A parent gets time to reap a process that has exited.
-func zombies(t *testing.T) []string {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; <-time.After(5 * time.Millisecond) {
-		var out []string
-		exited := false
-		for _, pid := range cgroup.Descendants(os.Getpid()) {
-			dir := filepath.Join("/proc", strconv.Itoa(pid))
-			raw, err := os.ReadFile(filepath.Join(dir, "comm"))
-			if err == nil && string(raw) != launcherName+"\n" {
-				args, _ := os.ReadFile(filepath.Join(dir, "cmdline")) // empty after the exit
-				out, exited = append(out, "process "+strconv.Itoa(pid)+" "+string(raw)), exited || len(args) == 0
-			}
+// descendants returns the unreaped descendants of this process, except launchers.
+func descendants() []string {
+	var out []string
+	for _, pid := range cgroup.Descendants(os.Getpid()) {
+		raw, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "comm"))
+		if err == nil && string(raw) != launcherName+"\n" {
+			out = append(out, "process "+strconv.Itoa(pid)+" "+string(raw))
 		}
-		if !exited || time.Now().After(end) {
-			return out
+	}
+	return out
+}
+
+// awaitDescendants is descendants, but gives launchers time to reap processes while there are more than limit.
+func awaitDescendants(limit int) []string {
+	for end := time.Now().Add(5 * time.Second); ; <-time.After(10 * time.Millisecond) {
+		if all := descendants(); len(all) <= limit || time.Now().After(end) {
+			return all
 		}
 	}
 }
