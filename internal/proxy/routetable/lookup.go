@@ -114,6 +114,10 @@ type pendingLookup struct {
 // lookup queries the server for a sandbox, or joins a query in flight.
 func (t *Table) lookup(ctx context.Context, id types.SandboxID) (types.Route, error) {
 	t.mu.Lock()
+	if r, ok := t.routes[id]; ok { // another caller's query has finished since the miss
+		t.mu.Unlock()
+		return r, nil
+	}
 	q := t.pending[id]
 	if q == nil && !t.lookups.Allow() {
 		t.mu.Unlock()
