@@ -44,7 +44,11 @@ func TestLostQuorum(t *testing.T) {
 	})
 	awaitWork(t, survivor, box.ID)
 	local := localSandbox(t, survivor)
-	for _, args := range [][]string{{"server", "rm", lost[0].Name}, {"key", "ls"}, {"backup", "create", t.TempDir(), "--backup-passphrase", "correct horse battery"}} {
+	passphrase := filepath.Join(t.TempDir(), "passphrase")
+	if err := os.WriteFile(passphrase, []byte("correct horse battery\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"server", "rm", lost[0].Name}, {"key", "ls"}, {"backup", "create", t.TempDir(), "--backup-passphrase-file", passphrase}} {
 		if out, code := try(t, survivor, args...); code == 0 || !strings.Contains(out, "no leader") {
 			t.Errorf("%v without a quorum: exit code %d, %s", args, code, out)
 		}
