@@ -37,9 +37,6 @@ const (
 // startTimeout limits a start, because a member with a truncated log waits forever.
 const startTimeout = 30 * time.Second
 
-// remedy is the advice for damaged etcd files.
-const remedy = "if its files are damaged, restore the directory from a backup, or start over with `cloister down --purge`"
-
 // setSegmentBytes lowers etcd's WAL segment size, which is a global variable, once per process.
 //
 //nolint:gochecknoglobals // guards a global variable of etcd
@@ -87,7 +84,7 @@ func startMember(ctx context.Context, cfg Config) (*embed.Etcd, error) {
 	}
 	e, err := startEtcd(c)
 	if err != nil {
-		return nil, fmt.Errorf("start etcd in %s: %w; %s", cfg.Dir, err, remedy)
+		return nil, fmt.Errorf("start etcd in %s: %w; %s", cfg.Dir, err, remedy(cfg.Dir))
 	}
 	return awaitReady(ctx, cfg, e)
 }
@@ -102,7 +99,7 @@ func awaitReady(ctx context.Context, cfg Config, e *embed.Etcd) (_ *embed.Etcd, 
 	case <-e.Server.StopNotify():
 		err = errdefs.Unavailablef("etcd in %s stopped while starting; see its log lines for the reason", cfg.Dir)
 	case <-ctx.Done():
-		err = fmt.Errorf("wait for etcd in %s: %w; %s", cfg.Dir, ctx.Err(), remedy)
+		err = fmt.Errorf("wait for etcd in %s: %w; %s", cfg.Dir, ctx.Err(), remedy(cfg.Dir))
 	}
 	e.Close()
 	return nil, err
@@ -110,6 +107,9 @@ func awaitReady(ctx context.Context, cfg Config, e *embed.Etcd) (_ *embed.Etcd, 
 
 // startEtcd converts a panic, which etcd raises for some kinds of corruption, to an error.
 func startEtcd(c *embed.Config) (e *embed.Etcd, err error) {
+	if err := checkDatabase(c.Dir); err != nil {
+		return nil, err
+	}
 	defer func() {
 		if p := recover(); p != nil {
 			e, err = nil, fmt.Errorf("etcd cannot read its files: %v", p)

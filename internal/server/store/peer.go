@@ -102,6 +102,14 @@ func (f PeerFile) removal() error {
 	return fmt.Errorf("%w, because server %s was recovered or restored without it", ErrRemoved, f.SupersededBy)
 }
 
+// CheckNotRemoved returns ErrRemoved, with its reason, if the replica in dir has learned that it was removed.
+func CheckNotRemoved(dir string) error {
+	if f, _ := ReadPeerFile(dir); f.Removed { // only a replica has the file
+		return f.removal()
+	}
+	return nil
+}
+
 // MarkSuperseded records that another server has continued the cluster without this one, which must not start again. It returns ErrRemoved.
 func (p *Peer) MarkSuperseded(by string) error {
 	f := p.File
@@ -181,6 +189,9 @@ func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd,
 		return nil, err
 	}
 	e, err := startEtcd(c)
+	if err != nil && !first {
+		err = fmt.Errorf("%w; %s", err, remedy(cfg.Dir))
+	}
 	if err != nil {
 		return nil, errdefs.Unavailablef("start etcd in %s: %v", cfg.Dir, err)
 	}
@@ -276,8 +287,14 @@ func (p *Peer) Run(ctx context.Context) error {
 // Close stops the replica.
 func (p *Peer) Close() error { return p.Local.Close() }
 
-// CheckServer returns ErrDenied unless this replica has the record of a server.
+// CheckServer returns ErrDenied unless this replica has the etcd member or the record of a server. A member has its name only after its
+// first start, but is cheaper to find.
 func (p *Peer) CheckServer(ctx context.Context, id string) error {
+	for _, m := range p.Local.etcd.Server.Cluster().Members() {
+		if m.IsStarted() && m.Name == id {
+			return nil
+		}
+	}
 	resp, err := p.Local.client.Get(ctx, p.Local.servers.key(id), clientv3.WithCountOnly())
 	if err == nil && resp.Count == 0 {
 		return errdefs.Deniedf("server %s was removed from the cluster", id)
