@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/server/replication"
 	"github.com/cloister-dev/cloister/internal/server/restore"
@@ -56,7 +57,7 @@ func Recover(ctx context.Context, cfg *config.Config, opt Options, force bool) (
 		return r, errors.Join(err, os.RemoveAll(r.Replaced))
 	}
 	slices.Sort(r.Dropped)
-	if err := restore.Mark(d.path("server"), time.Time{}); err != nil {
+	if err := errors.Join(join.StoreChoicesAsFlags(cfg), restore.Mark(d.path("server"), time.Time{})); err != nil {
 		return r, err
 	}
 	// An exchange is atomic. A daemon that found no store would create an empty cluster.

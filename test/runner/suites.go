@@ -177,7 +177,7 @@ func fullSuites() []suite {
 			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
 			tests: []string{
 				"TestLostQuorum", "TestDroppedServersFormNoCluster", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows",
-				"TestNoRequestFailsInAHandover", "TestRemovedServer",
+				"TestNoRequestFailsInAHandover", "TestRemovedServer", "TestRestoreBesideTheOldLeader",
 			},
 		},
 		{

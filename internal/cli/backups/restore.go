@@ -16,14 +16,17 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/installer/host"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // restoreFlags are the flags of `restore`.
 type restoreFlags struct {
 	replace, noStart bool
-	advertise        string
+	advertise, name  string
+	id               uint32
 }
 
 func (bc commands) restoreCommand() *cobra.Command {
@@ -42,20 +45,24 @@ func (bc commands) restoreCommand() *cobra.Command {
 	c.Flags().BoolVar(&f.replace, "replace", false, "move the server state that this host already has aside; the node's data stays")
 	c.Flags().BoolVar(&f.noStart, "no-start", false, "do not start the server")
 	c.Flags().StringVar(&f.advertise, "advertise", "", "`HOST:PORT` of the server at a new address, if the backup's settings have cluster-advertise")
+	c.Flags().StringVar(&f.name, "name", "", "`name` of the restored server, instead of the node-name in the backup's settings")
+	c.Flags().Uint32Var(&f.id, "id", 0, "unused launch `ID` for the restored server, instead of the one in the backup")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if _, _, err := net.SplitHostPort(f.advertise); f.advertise != "" && err != nil {
 			return &command.UsageError{Err: fmt.Errorf("--advertise %q: expected HOST:PORT, such as 192.0.2.9:3003", f.advertise)}
+		}
+		if err := store.CheckMemberName(f.name); f.name != "" && err != nil {
+			return &command.UsageError{Err: err}
 		}
 		t, err := bc.target(c, args)
 		if err != nil {
 			return err
 		}
 		return bc.read(c.Context(), t, func(a *backup.Archive) error {
-			dir := t.cfg.DataDir
 			if a.Manifest.DataDir != "" && !bc.namesDataDir(c) {
-				dir = a.Manifest.DataDir
+				t.cfg.DataDir = a.Manifest.DataDir
 			}
-			return bc.restore(c.Context(), a, dir, &f)
+			return bc.restore(c.Context(), a, t.cfg, &f)
 		})
 	}
 	c.AddCommand(bc.statusCommand(), bc.adoptCommand(), bc.finishCommand())
@@ -68,11 +75,15 @@ func (bc commands) namesDataDir(c *cobra.Command) bool {
 	return at.Fixed || at.DataDir != config.Default().DataDir || c.Flags().Changed("data-dir") || bc.Getenv("CLOISTER_DATA_DIR") != ""
 }
 
-func (bc commands) restore(ctx context.Context, a *backup.Archive, dir string, f *restoreFlags) error {
+func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.Config, f *restoreFlags) error {
+	dir := cfg.DataDir
 	if os.Geteuid() != 0 && !f.noStart {
 		return errors.New("`cloister restore` starts the server: run it as root")
 	}
-	r, err := a.Restore(ctx, backup.RestoreOptions{DataDir: dir, Version: bc.Version, Replace: f.replace})
+	r, err := a.Restore(ctx, backup.RestoreOptions{DataDir: dir, Version: bc.Version, Replace: f.replace, LaunchID: f.id})
+	if err == nil && r.OwnIdentity {
+		err = join.StoreChoicesAsFlags(cfg)
+	}
 	if err != nil {
 		return err
 	}
@@ -89,14 +100,14 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, dir string, f
 	if err != nil {
 		return err
 	}
-	last, err := storeAddress(dir, f.advertise)
+	last, err := config.AddStartFlags(dir, f.settings())
 	if err == nil && a.Manifest.Service {
 		bc.installService(ctx, dir, r.DataDir)
 	}
 	switch {
 	case err != nil:
 		return err
-	case r.DataDir != dir && len(r.Skipped) > 0:
+	case r.DataDir != dir && len(r.Skipped) > 0 && !r.OwnIdentity:
 		_, _ = fmt.Fprintf(bc.Err, "The backup's settings are for %s, so the server was not started. Copy those that you need, and run `cloister %s`.\n",
 			r.DataDir, strings.Join(startArgs(dir, last), " "))
 	case f.noStart:
@@ -126,14 +137,15 @@ func (bc commands) installService(ctx context.Context, dir, backupDir string) {
 	_, _ = fmt.Fprintf(bc.Err, "enabled %s, as on the server of the backup\n", config.MainUnit)
 }
 
-// storeAddress adds cluster-advertise to the settings of the last start, unless the address is empty. It returns that start.
-func storeAddress(dir, address string) (config.Start, error) {
-	last, err := config.ReadStart(dir)
-	if err != nil || address == "" {
-		return last, err
+// settings returns the start flags that override the backup's settings.
+func (f *restoreFlags) settings() (flags []string) {
+	if f.advertise != "" {
+		flags = append(flags, "--cluster-advertise="+f.advertise)
 	}
-	last = last.Merge(config.Start{Flags: []string{"--cluster-advertise=" + address}, Dir: "/"})
-	return last, last.Write(dir)
+	if f.name != "" {
+		flags = append(flags, "--node-name="+f.name)
+	}
+	return flags
 }
 
 func startArgs(dir string, last config.Start) []string {

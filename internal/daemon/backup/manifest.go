@@ -42,6 +42,8 @@ type Manifest struct {
 	Host      string `json:"host,omitempty"`
 	ClusterID string `json:"cluster_id,omitempty"`
 	DataDir   string `json:"data_dir,omitempty"`
+	// Servers is the number of servers that the cluster had.
+	Servers int `json:"servers"`
 	// Service is true if the server ran as cloister.service.
 	Service bool `json:"service,omitempty"`
 }

@@ -32,6 +32,8 @@ type RestoreOptions struct {
 	DataDir, Version string
 	// Replace allows a data directory that already has a server's state.
 	Replace bool
+	// LaunchID replaces the launch ID of the server that wrote the backup, unless it is 0.
+	LaunchID uint32
 }
 
 // Restored is the result of a restore.
@@ -39,6 +41,8 @@ type Restored struct {
 	Contents
 	// Replaced is the directory with the previous state of the server, or empty if there was none.
 	Replaced string `json:"replaced,omitempty"`
+	// OwnIdentity means that this host was one of the cluster's several servers, and has retained its start flags and launch ID.
+	OwnIdentity bool `json:"own_identity,omitempty"`
 	// HostFiles are the files outside the data directory that the restore created.
 	HostFiles []string `json:"host_files,omitempty"`
 	// Skipped maps each file outside the data directory that the restore left unchanged to the backup's copy of it.
@@ -69,7 +73,7 @@ func (a *Archive) Restore(ctx context.Context, opt RestoreOptions) (_ Restored, 
 		return Restored{}, err
 	}
 	data := filepath.Join(staging, dataPrefix)
-	if err := errors.Join(restore.Mark(filepath.Join(data, serverDir), r.CreatedAt), r.reuseImages(opt.DataDir, data)); err != nil {
+	if err := errors.Join(restore.Mark(filepath.Join(data, serverDir), r.CreatedAt), r.reuseImages(opt.DataDir, data), r.chooseIdentity(data, opt)); err != nil {
 		return Restored{}, err
 	}
 	aside := filepath.Join(opt.DataDir, ReplacedDir, time.Now().UTC().Format("20060102T150405.000Z"))
@@ -96,7 +100,7 @@ func (r *Restored) reuseImages(dataDir, staged string) error {
 }
 
 // placeHostFiles creates the missing files outside the data directory. It moves the others to aside. It creates none if the backup is
-// from another data directory, because the settings would then refer to that one.
+// from another data directory, because the settings would then refer to that one, or if this host has its own identity.
 func (r *Restored) placeHostFiles(staged, aside, dataDir string) error {
 	return filepath.WalkDir(staged, func(path string, e fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) || err == nil && e.IsDir() {
@@ -115,7 +119,7 @@ func (r *Restored) placeHostFiles(staged, aside, dataDir string) error {
 		switch {
 		case err == nil && bytes.Equal(have, want):
 			return nil
-		case errors.Is(err, fs.ErrNotExist) && r.DataDir == dataDir:
+		case errors.Is(err, fs.ErrNotExist) && r.DataDir == dataDir && !r.OwnIdentity:
 			r.HostFiles = append(r.HostFiles, target)
 			return createHostFile(dataDir, target, want, info.Mode().Perm())
 		}

@@ -22,7 +22,6 @@ type Contents struct {
 	Manifest
 	Keys      int `json:"keys"`
 	Members   int `json:"members"`
-	Servers   int `json:"servers"`
 	Templates int `json:"templates"`
 	Volumes   int `json:"volumes"`
 	VMs       int `json:"vms"`
@@ -99,14 +98,13 @@ func (c *Contents) count(ctx context.Context, st *store.Store, imageFiles map[st
 	templates, templatesErr := st.Templates(ctx)
 	id, idErr := st.ClusterID(ctx)
 	c.Keys, c.Members, c.Templates, c.ClusterID = len(keys), len(members), len(templates), id
-	servers, serversErr := st.Servers(ctx)
-	c.Servers, c.Volumes, c.VMs = max(1, len(servers)), len(st.Volumes()), len(st.VMs()) // a single server has no record
+	c.Servers, c.Volumes, c.VMs = max(1, c.Servers), len(st.Volumes()), len(st.VMs()) // a tar archive has no manifest
 	for _, im := range st.DiskImages() {
 		if file, name := strings.TrimPrefix(im.Digest, "sha256:"), im.Project.String()+"/"+im.Name; !imageFiles[file] {
 			c.MissingImages, c.missing[file] = append(c.MissingImages, name), append(c.missing[file], name)
 		}
 	}
-	return errors.Join(keysErr, membersErr, templatesErr, idErr, serversErr)
+	return errors.Join(keysErr, membersErr, templatesErr, idErr)
 }
 
 // checkLogs checks the history and the audit log.

@@ -100,6 +100,11 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 	}
 	host, _ := os.Hostname() // only for display
 	m := Manifest{Format: format, CreatedAt: time.Now().UTC(), Version: s.Version, Host: host, ClusterID: id, DataDir: s.DataDir}
+	servers, err := s.Store.Servers(ctx)
+	if err != nil {
+		return err
+	}
+	m.Servers = max(1, len(servers)) // a single server has no record
 	m.Service = systemd.Of(ctx, os.Getpid()) == config.MainUnit
 	if err := snap.addJSON(manifestEntry, m); err != nil {
 		return err

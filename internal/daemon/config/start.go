@@ -63,6 +63,16 @@ func (s Start) Write(dataDir string) error {
 	return nil
 }
 
+// AddStartFlags merges flags into the last start of a data directory, and returns the result.
+func AddStartFlags(dataDir string, flags []string) (Start, error) {
+	last, err := ReadStart(dataDir)
+	if err != nil || len(flags) == 0 {
+		return last, err
+	}
+	last = last.Merge(Start{Flags: flags, Dir: "/"})
+	return last, last.Write(dataDir)
+}
+
 // Replace returns the start that follows s. If next has flags, they replace the flags and variables of s. Otherwise its variables
 // replace those of s, if it has any. An env file is only replaced by another one.
 func (s Start) Replace(next Start) Start {

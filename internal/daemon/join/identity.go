@@ -4,9 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -128,4 +130,28 @@ func (c *Choices) Servers(id *auth.Identity) []string {
 // UnfinishedError returns the error for a host whose join is incomplete.
 func UnfinishedError() error {
 	return errdefs.Conflictf("this host has not finished joining: repeat `cloister join` with a token")
+}
+
+// StoreChoicesAsFlags adds the name and the labels with which a server joined to its start flags, because a single server reads no Choices.
+func StoreChoicesAsFlags(cfg *config.Config) error {
+	c, choicesErr := ReadChoices(cfg.DataDir)
+	set, err := cfg.Labels()
+	if err = errors.Join(choicesErr, err); err != nil {
+		return err
+	}
+	var flags []string
+	if c.Name != "" && c.Name != cfg.NodeName {
+		flags = append(flags, "--node-name="+c.Name)
+	}
+	labels := slices.Clone(cfg.NodeLabels)
+	for _, key := range slices.Sorted(maps.Keys(c.Labels)) {
+		if _, overridden := set[key]; !overridden {
+			labels = append(labels, key+"="+c.Labels[key])
+		}
+	}
+	if len(labels) > len(cfg.NodeLabels) {
+		flags = append(flags, "--node-labels="+strings.Join(labels, ","))
+	}
+	_, err = config.AddStartFlags(cfg.DataDir, flags)
+	return err
 }
