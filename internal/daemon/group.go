@@ -63,6 +63,11 @@ func explainRemoval(err error) error {
 		"which includes the cluster's secrets", err)
 }
 
+// CheckNotRemoved returns store.ErrRemoved, with advice, if a data directory belongs to a removed server.
+func CheckNotRemoved(dataDir string) error {
+	return explainRemoval(store.CheckNotRemoved(datadir.StoreDir(dataDir)))
+}
+
 func (d *daemon) buildGroup(ctx context.Context) (err error) {
 	g := &groupRole{host: d, tracker: leader.Open(d.path("server", termFile), d.log), eraChecked: make(chan struct{})}
 	d.group = g
@@ -86,6 +91,7 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 	local := http.NewServeMux()
 	g.elector = failover.New(failover.Config{
 		Peer: g.peer, Identity: g.identity, Tracker: g.tracker, Address: g.address.address, Build: g.buildPlane, Local: local, Log: d.log,
+		Receive: func(message []byte) error { return g.standby.ReceiveMirror(message) },
 	})
 	g.standby, err = servers.NewStandby(ctx, servers.StandbyConfig{
 		Peer: g.peer, Peers: g.elector, History: g.files.history, Audit: g.files.audit, Dir: d.path("server"), ImageDir: d.path("server", "images"), Log: d.log,
@@ -94,7 +100,6 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 		return err
 	}
 	local.HandleFunc("GET "+servers.ImagePath, g.standby.ServeImage)
-	local.HandleFunc("POST "+servers.MirrorPath, g.standby.ServeMirror)
 	local.Handle(upgrade.Path, upgrades{d}.newAgent())
 	g.elector.Register(d.metrics)
 	return g.buildMembers(ctx)

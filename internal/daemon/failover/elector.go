@@ -64,7 +64,9 @@ type Config struct {
 	Build func(ctx context.Context, term *store.Term) (*Plane, error)
 	// Local has the routes that this server serves to other servers even if it does not lead.
 	Local *http.ServeMux
-	Log   *slog.Logger
+	// Receive handles a message from the Send of another server. It must not block.
+	Receive func(message []byte) error
+	Log     *slog.Logger
 }
 
 // Elector runs the terms of one server, and routes requests to the leader. It is safe for concurrent use.
@@ -73,6 +75,7 @@ type Elector struct {
 	raftID    uint64
 	transport *http.Transport
 	forwarder http.Handler
+	messages  messenger
 	// stepDowns has capacity 1 and receives the raft ID of the next leader.
 	stepDowns chan uint64
 
@@ -101,6 +104,9 @@ func New(cfg Config) *Elector { return newElector(cfg, cfg.Peer.RaftID()) }
 func newElector(cfg Config, raftID uint64) *Elector {
 	e := &Elector{cfg: cfg, raftID: raftID, stepDowns: make(chan uint64, 1), changed: make(chan struct{}), ledAt: time.Now(), awakeAt: time.Now()}
 	e.transport = e.newTransport()
+	e.messages.dial = func(ctx context.Context, address string) (net.Conn, error) {
+		return e.dialServer(ctx, address, protoMessage)
+	}
 	e.forwarder = e.newForwarder()
 	e.renewContexts()
 	return e

@@ -28,6 +28,8 @@ import (
 const (
 	// protoServer carries HTTP/1.1.
 	protoServer = "cloister-server/1"
+	// protoMessage carries the messages of Send.
+	protoMessage = "cloister-message/1"
 	// protoSSH carries a line with the client's address, followed by its connection to the SSH gateway.
 	protoSSH = "cloister-ssh/1"
 )
@@ -42,6 +44,7 @@ const (
 // Serve serves the cluster port until ctx is done. It handles the connections of other servers and the watches of members. All other
 // connections belong to the leader.
 func (e *Elector) Serve(ctx context.Context, ln net.Listener) error {
+	defer e.messages.closeIdle()
 	requests := newConnQueue()
 	server := &http.Server{
 		Handler: http.HandlerFunc(e.serveServer), ReadHeaderTimeout: time.Minute, IdleTimeout: 10 * time.Minute,
@@ -71,7 +74,9 @@ func (e *Elector) take(ctx context.Context, raw net.Conn, requests *connQueue) e
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(protocols, func(p string) bool { return p == protoServer || p == protoSSH || p == leader.Protocol })
+	i := slices.IndexFunc(protocols, func(p string) bool {
+		return p == protoServer || p == protoMessage || p == protoSSH || p == leader.Protocol
+	})
 	if i < 0 {
 		return e.passOn(ctx, c, func(t *term) *connQueue { return t.members }, dialPlain)
 	}
@@ -90,6 +95,13 @@ func (e *Elector) take(ctx context.Context, raw net.Conn, requests *connQueue) e
 	switch {
 	case err != nil:
 		return err
+	case protocols[i] == protoMessage:
+		return receiveMessages(secure, func(message []byte) error {
+			if err := e.checkServer(ctx, from); err != nil {
+				return err
+			}
+			return e.cfg.Receive(message)
+		})
 	case protocols[i] == protoSSH:
 		return e.takeSSH(ctx, secure)
 	}

@@ -1,12 +1,8 @@
 package servers
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"io"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -64,14 +60,9 @@ func (m *mirror) Mirror(ctx context.Context, queued []audit.Pending) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, mirrorTimeout)
-	defer cancel()
+	deadline := time.Now().Add(mirrorTimeout)
 	for _, at := range targets {
-		body, err := m.peers.Call(ctx, at, http.MethodPost, MirrorPath, bytes.NewReader(text))
-		if err == nil {
-			err = body.Close()
-		}
-		if err != nil {
+		if err := m.peers.Send(ctx, at, text, deadline); err != nil {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			m.targets, m.known = nil, false
@@ -81,14 +72,11 @@ func (m *mirror) Mirror(ctx context.Context, queued []audit.Pending) error {
 	return nil
 }
 
-// ServeMirror serves a request for MirrorPath. The next heartbeat returns the records to the leader unless they are logged by then.
-func (s *Standby) ServeMirror(w http.ResponseWriter, r *http.Request) {
+// ReceiveMirror queues the leader's audit records. The next heartbeat returns them to the leader unless they are logged by then.
+func (s *Standby) ReceiveMirror(message []byte) error {
 	var records []audit.Pending
-	text, err := io.ReadAll(r.Body)
-	if err = errors.Join(err, json.Unmarshal(text, &records)); err == nil {
-		err = s.cfg.Audit.Adopt(records)
+	if err := json.Unmarshal(message, &records); err != nil {
+		return err
 	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	}
+	return s.cfg.Audit.Adopt(records)
 }

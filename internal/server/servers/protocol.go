@@ -13,15 +13,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/audit"
 )
 
-// The paths of the requests between servers. Every server serves the exported ones, and the leader serves the others.
+// The paths of the requests between servers. Every server serves ImagePath, and the leader serves the others.
 const (
 	heartbeatPath = "/heartbeat"
 	copyPath      = "/copy"
 	feedPath      = "/feed"
 	// ImagePath is followed by a digest.
 	ImagePath = "/images/"
-	// MirrorPath receives audit records that are not committed yet.
-	MirrorPath = "/mirror"
 )
 
 const (

@@ -27,6 +27,8 @@ type peers interface {
 	Leader(ctx context.Context) (address string, term context.Context, err error)
 	// Call sends a request to the server at an address and returns the body of a successful response. Errors: ErrNotFound, ErrUnavailable.
 	Call(ctx context.Context, address, method, path string, body io.Reader) (io.ReadCloser, error)
+	// Send passes a message to ReceiveMirror of the server at an address, and waits for the result until a deadline.
+	Send(ctx context.Context, address string, message []byte, deadline time.Time) error
 }
 
 // StandbyConfig has the dependencies of a Standby.
