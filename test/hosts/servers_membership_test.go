@@ -117,6 +117,9 @@ func TestDroppedServersFormNoCluster(t *testing.T) {
 	startOld()
 	survivor.Signal(syscall.SIGTERM)
 	startOld()
+	if out, code := try(t, c.Others(survivor)[0], "status"); code == 0 || !strings.Contains(out, "server "+survivor.Name+" was recovered") {
+		t.Errorf("status on a dropped server: exit code %d, %s", code, out)
+	}
 }
 
 // TestRemovedServer removes a server that cannot learn of it, and which must not forward requests. It later recovers the cluster on that server.
@@ -192,9 +195,12 @@ func TestServersJoinAndLeave(t *testing.T) {
 	out, code = joinServer(t, founder, c.Lab.Machine("sixth"), c.Token("server").Text)
 	hasAll(t, out, code, 6, "5 servers, which is the limit")
 
+	stepDownTo(t, c, node)
 	out, code = try(t, founder, "server", "rm", node.Name)
 	hasAll(t, out, code, 6, "cloister node drain")
-	c.Leader()
+	if now := c.Leader(); now != node {
+		t.Errorf("a rejected removal moved the leadership to %s", now.Name)
+	}
 	removeServers(t, c, joiners[0], joiners[1])
 }
 
@@ -219,7 +225,7 @@ func serverJoinsRejected(t *testing.T, c *harness.Cluster, m *harness.Machine) {
 	}
 }
 
-// removeServers removes a dead server, and a running one, which must stop and stay out.
+// removeServers removes a dead server, and the leader, which must stop and stay out.
 func removeServers(t *testing.T, c *harness.Cluster, dead, running *harness.Machine) {
 	t.Helper()
 	dead.Kill()
@@ -230,6 +236,7 @@ func removeServers(t *testing.T, c *harness.Cluster, dead, running *harness.Mach
 		return err == nil && slices.ContainsFunc(all.Servers, func(s client.Server) bool { return s.State == "unreachable" })
 	})
 	admin := c.Others(running)[0]
+	stepDownTo(t, c, running)
 	for _, m := range []*harness.Machine{dead, running} {
 		if out, code := admin.CLI(t.Context(), "server", "rm", m.Name); code != 0 {
 			t.Fatalf("server rm %s: exit code %d, %s", m.Name, code, out)

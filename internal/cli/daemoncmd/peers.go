@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
@@ -33,6 +34,9 @@ func LocalState(ctx context.Context, path string) (client.LocalHost, error) {
 func WithStopReason(err error, dataDir string) error {
 	if away, ok := errors.AsType[*clientconn.UnreachableError](err); ok {
 		away.Why = discovery.WhyStopped(dataDir)
+		if removed := daemon.CheckNotRemoved(dataDir); removed != nil {
+			away.Why = removed.Error()
+		}
 		if main := (config.Host{}).Main(); main.DataDir == dataDir {
 			if missing, ok := errors.AsType[*command.StateError](checkDataExists(main)); ok {
 				away.Why = missing.Error()

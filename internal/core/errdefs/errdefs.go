@@ -42,6 +42,8 @@ const (
 	// CodeQuota means that a project's quota is reached, and CodeRateLimited that its creates per minute are. E2B has neither.
 	CodeQuota       = "quota_reached"
 	CodeRateLimited = "rate_limited"
+	// CodeIsLeader means that a server can be removed once it has stepped down. E2B has no such code.
+	CodeIsLeader = "server_is_leader"
 	// CodeSecretLimit means that a project has reached its limit of secrets.
 	CodeSecretLimit = "secret_limit_reached"
 )

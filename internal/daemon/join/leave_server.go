@@ -45,14 +45,12 @@ func StepDown(ctx context.Context, api *client.Client, to string) (client.Server
 
 // RemoveServer removes a server from the cluster. If it is the leader, it steps down first.
 func RemoveServer(ctx context.Context, api *client.Client, idOrName string, force bool) error {
-	all, err := api.ListServers(ctx)
-	if err != nil {
+	err := api.RemoveServer(ctx, idOrName, force)
+	if e, ok := errors.AsType[*client.APIError](err); !ok || e.ErrorCode != errdefs.CodeIsLeader {
 		return err
 	}
-	if leader, _ := all.Leader(); (leader.ID == idOrName || leader.Name == idOrName) && len(all.Servers) > 1 {
-		if _, err := StepDown(ctx, api, ""); err != nil {
-			return fmt.Errorf("server %s is the leader and cannot step down: %w", leader.Name, err)
-		}
+	if _, err := StepDown(ctx, api, ""); err != nil {
+		return fmt.Errorf("server %s is the leader and cannot step down: %w", idOrName, err)
 	}
 	return api.RemoveServer(ctx, idOrName, force)
 }

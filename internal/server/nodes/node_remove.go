@@ -47,14 +47,8 @@ func (ns *Manager) removeUnregistered(ctx context.Context, idOrName string, unkn
 // Evict removes a node. away means that the node cannot be sent commands.
 func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) error {
 	here := ns.cluster.Index.OnNode(n.ID, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
-	if len(here) > 0 && !away && !force {
-		return errdefs.Conflictf("node %s has %d sandboxes; move them with `cloister node drain %s`, or kill them with --force", n.Name, len(here), n.Name)
-	}
-	if disks := ns.volumes.CountLostWith(n.ID); disks > 0 && !force {
-		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; copy what you need and remove them, or abandon them with --force", n.Name, disks)
-	}
-	if machines := ns.vms.CountOnNode(n.ID); machines > 0 && !force {
-		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; remove the VMs first, or abandon them with --force", n.Name, machines)
+	if err := ns.CheckEmpty(n.ID, n.Name, away); err != nil && !force {
+		return err
 	}
 	if ns.cluster.Restoring.Load() { // before an older replica can be recovered
 		if err := ns.migration.AdoptMoved(ctx, n.ID); err != nil {
@@ -82,6 +76,22 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 	}
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "node removed", cluster.NodeAttr(n.ID), slog.Int("sandboxes", len(here)), slog.Bool("force", force))
 	ns.cluster.Emit(ctx, cluster.Event{Type: "node_removed", NodeID: n.ID, Message: fmt.Sprintf("node %s removed", n.Name)})
+	return nil
+}
+
+// CheckEmpty returns ErrConflict if the removal of a node would lose volumes or VMs, or would kill sandboxes. Those of a node that is away
+// do not count.
+func (ns *Manager) CheckEmpty(id types.NodeID, name string, away bool) error {
+	here := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
+	if len(here) > 0 && !away {
+		return errdefs.Conflictf("node %s has %d sandboxes; move them with `cloister node drain %s`, or kill them with --force", name, len(here), name)
+	}
+	if disks := ns.volumes.CountLostWith(id); disks > 0 {
+		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; copy what you need and remove them, or abandon them with --force", name, disks)
+	}
+	if machines := ns.vms.CountOnNode(id); machines > 0 {
+		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; remove the VMs first, or abandon them with --force", name, machines)
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,6 +61,9 @@ func (m *Manager) listSettled(ctx context.Context) ([]Status, error) {
 // remove requires admitting.
 func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force bool) error {
 	if err := checkRemoval(all, gone); err != nil {
+		if errdefs.CodeOf(err) == errdefs.CodeIsLeader && !force && gone.Node != "" { // a step-down must not precede another rejection
+			return cmp.Or(m.cfg.Nodes.CheckEmpty(gone.Node, gone.Name, false), err)
+		}
 		return err
 	}
 	if err := m.removeNode(ctx, gone.Node, force, gone.State == StateUnreachable); err != nil {

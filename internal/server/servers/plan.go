@@ -56,7 +56,7 @@ func checkRemoval(all []Status, gone *Status) error {
 	case reachable < quorum(voters):
 		return errdefs.Conflictf("without server %s the cluster would lose its quorum: first start or remove the unreachable servers", gone.Name)
 	case gone.Role == RoleLeader:
-		return errdefs.Conflictf("server %s is the leader: run `cloister server step-down` first", gone.Name)
+		return errdefs.WithCode(errdefs.CodeIsLeader, errdefs.Conflictf("server %s is the leader: run `cloister server step-down` first", gone.Name))
 	}
 	return nil
 }
