@@ -236,3 +236,13 @@ func TestNodeAcceptsTheCertificate(t *testing.T) {
 	must(t, inNamespace(g.ns, cmd.Run))
 	l.wantReceived("key [1]")
 }
+
+func TestInjectionAcceptsHTTP10(t *testing.T) {
+	g := newLab(t).guest(nil)
+	g.inject(only("a.test"), keys("a.test", "1"))
+	config := g.trust("a.test")
+	config.NextProtos = []string{"http/1.0"}
+	if status, _, err := roundTrip(tls.Client(g.mustDial("tcp4", webAddr+":443"), config), "GET / HTTP/1.0\r\nHost: a.test\r\n\r\n"); status != http.StatusOK {
+		t.Errorf("status %d, error %v", status, err)
+	}
+}

@@ -11,6 +11,9 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 func TestRulesByName(t *testing.T) {
@@ -273,4 +276,19 @@ func TestFloodStarvesNoOtherSandbox(t *testing.T) {
 	other.wantName("a.test")
 	must(t, stalled[0].Close())
 	eventually(t, func() error { _, err := flooding.fetch(webAddr, "443", "a.test"); return err })
+}
+
+func TestFailedAddressIsTriedLast(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(only("a.test"))
+	l.setRecords("a.test", "A "+otherAddr, "A "+webAddr)
+	outage := &netlink.Route{Dst: netlink.NewIPNet(net.ParseIP(otherAddr)), Type: unix.RTN_UNREACHABLE}
+	must(t, netlink.RouteAdd(outage))
+	g.wantName("a.test")
+	must(t, netlink.RouteDel(outage))
+	g.wantName("a.test")
+	l.setRecords("a.test", "A "+otherAddr)
+	if at, err := g.fetch(webAddr, "80", "a.test"); at != otherAddr+":80" {
+		t.Errorf("without another address: response from %q, error %v", at, err)
+	}
 }

@@ -89,7 +89,7 @@ func (f *Filter) connectHost(ctx context.Context, s *session, name, host string)
 // dialHost connects directly to HOST:PORT.
 func (f *Filter) dialHost(ctx context.Context, sb *sandbox, address string) (*net.TCPConn, error) {
 	if at, err := netip.ParseAddrPort(address); err == nil {
-		return f.dial(ctx, []netip.Addr{at.Addr().Unmap()}, at.Port())
+		return f.dial(ctx, sb, []netip.Addr{at.Addr().Unmap()}, at.Port())
 	}
 	name, portText, _ := net.SplitHostPort(address) // the port is empty after an error
 	port, err := strconv.ParseUint(portText, 10, 16)
@@ -100,7 +100,7 @@ func (f *Filter) dialHost(ctx context.Context, sb *sandbox, address string) (*ne
 	if err != nil {
 		return nil, err
 	}
-	conn, err := f.dial(ctx, addresses, uint16(port))
+	conn, err := f.dial(ctx, sb, addresses, uint16(port))
 	if err != nil {
 		sb.cache.delete(name) // the name may have new addresses
 	}
@@ -108,15 +108,16 @@ func (f *Filter) dialHost(ctx context.Context, sb *sandbox, address string) (*ne
 }
 
 // dial connects to the first address that is reachable and not blocked.
-func (f *Filter) dial(ctx context.Context, addresses []netip.Addr, port uint16) (*net.TCPConn, error) {
-	blocked, err := slices.Concat(types.BlockedPrefixes(), f.currentSettings().Blocked), error(blockedError{addresses[0]})
-	for i, a := range addresses {
+func (f *Filter) dial(ctx context.Context, sb *sandbox, addresses []netip.Addr, port uint16) (*net.TCPConn, error) {
+	blocked, err := f.currentSettings().Blocked, error(blockedError{addresses[0]})
+	for i, a := range sb.failed.last(addresses) {
 		if slices.ContainsFunc(blocked, func(p netip.Prefix) bool { return p.Contains(a) }) {
 			continue
 		}
 		remote, routeErr := f.host.isRemote(a)
 		if routeErr != nil {
 			err = routeErr
+			sb.failed.add(a)
 		}
 		if !remote {
 			continue
@@ -129,8 +130,12 @@ func (f *Filter) dial(ctx context.Context, addresses []netip.Addr, port uint16) 
 		if conn, err = d.DialTCP(ctx, "tcp4", netip.AddrPort{}, netip.AddrPortFrom(a, port)); err == nil {
 			return conn, nil
 		}
+		sb.failed.add(a)
 		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = fmt.Errorf("%s: %w", a, op.Err)
+		}
+		if ctx.Err() != nil { // the other addresses have not failed
+			break
 		}
 	}
 	return nil, err

@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -83,6 +84,7 @@ func (f *Filter) Reset(s Settings, guests []Guest) {
 	for _, g := range guests {
 		listed[g.Address] = true
 	}
+	s.Blocked = slices.Concat(types.BlockedPrefixes(), s.Blocked)
 	f.mu.Lock()
 	f.settings = s
 	f.roots = sync.OnceValue(func() *x509.CertPool { return loadRoots(s.Roots) })

@@ -53,7 +53,7 @@ func (f *Filter) decrypt(ctx context.Context, s *session, name string, hello []b
 	}
 	c := &decryptedConn{Conn: s.guest, from: io.MultiReader(bytes.NewReader(hello), s.guest), name: name, session: s, transport: f.newTransport(s)}
 	c.transport.TLSClientConfig = &tls.Config{RootCAs: f.currentRoots(), MinVersion: tls.VersionTLS12}
-	guest := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{*cert}, NextProtos: []string{"h2", "http/1.1"}, SessionTicketsDisabled: true})
+	guest := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{*cert}, NextProtos: []string{"h2", "http/1.1", "http/1.0"}, SessionTicketsDisabled: true})
 	if err := guest.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("TLS handshake with the sandbox, which may not trust the egress CA: %w", err)
 	}

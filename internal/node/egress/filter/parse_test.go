@@ -85,3 +85,14 @@ func FuzzParsePacket(f *testing.F) {
 		}
 	})
 }
+
+// A busy client may open hundreds of connections before it starts their handshakes.
+func TestLateHelloPasses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		guest, filter := net.Pipe()
+		time.AfterFunc(50*time.Second, func() { _, _ = guest.Write(clientHello("a.test")) })
+		if _, _, err := readHello(filter); err != nil {
+			t.Error(err)
+		}
+	})
+}

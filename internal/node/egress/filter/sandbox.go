@@ -26,6 +26,7 @@ type sandbox struct {
 	log     *egresslog.Writer
 	queries chan struct{}
 	cache   addressCache
+	failed  failedAddresses
 
 	mu       sync.Mutex
 	rules    *policy.Policy

@@ -15,7 +15,7 @@ import (
 
 const (
 	// headTimeout limits the wait for a ClientHello or the header of an HTTP request.
-	headTimeout = 30 * time.Second
+	headTimeout = time.Minute
 	// maxHeadBytes limits their size.
 	maxHeadBytes = 64 << 10
 )
