@@ -156,14 +156,19 @@ func BenchmarkOutboundRequest(b *testing.B) {
 // BenchmarkOutboundUpdate measures a change of the rules, until the filter and the firewall enforce it.
 func BenchmarkOutboundUpdate(b *testing.B) {
 	rules, g := benchRules(), newLab(b).guest(only())
+	var scattered []string // the gaps between them are ranges
+	for i := range 10_000 {
+		scattered = append(scattered, fmt.Sprintf("198.18.%d.%d", i/64, i%64*4))
+	}
 	cases := []struct {
 		name     string
 		from, to *types.EgressRules
 	}{
 		{"10-addresses", only(), rules[fewAddresses]},
 		{"10-names", only(), rules[fewNames]},
+		{"1000-addresses", only(), only(scattered[:1000]...)},
 		{"10000-addresses", only(), rules[longAddresses]},
-		{"10000-denied", only(), &types.EgressRules{Deny: rules[longAddresses].Allow}},
+		{"10000-denied", only(), &types.EgressRules{Deny: scattered}},
 		{"10000-names", only(), rules[longNames]},
 		{"1-of-10000", only(rules[longAddresses].Allow[1:]...), rules[longAddresses]},
 	}

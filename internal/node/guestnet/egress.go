@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/bits"
 	"net/netip"
 	"slices"
 
@@ -145,35 +146,49 @@ func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) 
 		toggle(setSealed, before.sealed(), now.sealed()), f.syncPermitted(c, link, before.permitted, now.permitted))
 }
 
-// syncPermitted creates, changes or deletes a link's own sets and chain. It leaves unchanged spans alone, so that their connections are not
-// disturbed. The caller holds mu.
+// singlesCapacity returns the size of the set of single addresses for a list, or 0 if the list needs no sets. A set without a size would be
+// rehashed many times while a long list is added.
+func singlesCapacity(list []span) uint32 {
+	if len(list) == 0 {
+		return 0
+	}
+	return max(shortSpans, uint32(1)<<bits.Len(uint(len(list))))
+}
+
+// syncPermitted creates, changes or deletes a link's own sets and chain. It sends only the changed spans, unless the sets need another
+// capacity. The caller holds mu.
 func (f *firewall) syncPermitted(c *nftables.Conn, link string, before, now []span) (err error) {
 	t := f.rules.tableRef()
 	// The kernel adds an address to a hash set several times faster than an interval to a tree.
 	intervals := &nftables.Set{Table: t, Name: link, KeyType: nftables.TypeIPAddr, Interval: true}
-	singles := &nftables.Set{Table: t, Name: link + singlesSuffix, KeyType: nftables.TypeIPAddr}
-	switch {
-	case len(before) > 0 && len(now) == 0:
-		err = c.SetDeleteElements(f.set(setPermits), nameElements(link))
-		own := &nftables.Chain{Table: t, Name: link}
-		c.FlushChain(own)
-		c.DelChain(own)
-		c.DelSet(intervals)
-		c.DelSet(singles)
-		return err
-	case len(before) == 0 && len(now) > 0:
+	singles := &nftables.Set{Table: t, Name: link + singlesSuffix, KeyType: nftables.TypeIPAddr, Size: singlesCapacity(now)}
+	own, existed := &nftables.Chain{Table: t, Name: link}, len(before) > 0
+	if singlesCapacity(before) != singles.Size {
+		if before = nil; existed {
+			c.FlushChain(own)
+			c.DelSet(intervals)
+			c.DelSet(singles)
+		}
+		if len(now) == 0 {
+			err = c.SetDeleteElements(f.set(setPermits), nameElements(link))
+			c.DelChain(own)
+			return err
+		}
 		err = errors.Join(c.AddSet(intervals, nil), c.AddSet(singles, nil))
 		chain{name: link, rules: permitRules(link)}.add(c, t)
+	}
+	if !existed && len(now) > 0 {
 		err = errors.Join(err, c.SetAddElements(f.set(setPermits), []nftables.SetElement{
 			{Key: nameKey(link), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: link}},
 		}))
 	}
 	change := func(apply func(*nftables.Set, []nftables.SetElement) error, list, other []span) {
 		wide, single := except(list, other)
-		for set, elements := range map[*nftables.Set][]nftables.SetElement{intervals: spanElements(wide), singles: singleElements(single)} {
-			for part := range slices.Chunk(elements, elementsPerMessage) {
-				err = errors.Join(err, apply(set, part))
-			}
+		for part := range slices.Chunk(wide, elementsPerMessage/2) {
+			err = errors.Join(err, apply(intervals, spanElements(part)))
+		}
+		for part := range slices.Chunk(single, elementsPerMessage) {
+			err = errors.Join(err, apply(singles, singleElements(part)))
 		}
 	}
 	change(c.SetDeleteElements, before, now)

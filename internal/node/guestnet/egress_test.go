@@ -27,8 +27,20 @@ func TestPermittedAddresses(t *testing.T) {
 		for range random.IntN(6) {
 			out = append(out, netip.PrefixFrom(address(random.IntN(256)), min(32, 25+random.IntN(11))).String())
 		}
+		if random.IntN(4) == 0 { // the sets change their capacity
+			for n := range 50 + random.IntN(78) {
+				out = append(out, address(2*n).String())
+			}
+		}
 		if random.IntN(3) == 0 {
 			out = append(out, []string{types.AllTraffic, "255.255.255.255"}[random.IntN(2)])
+		}
+		return out
+	}
+	parse := func(entries []string) (out []netip.Prefix) {
+		for _, entry := range entries {
+			p, _ := types.ParseEgressRange(entry)
+			out = append(out, p)
 		}
 		return out
 	}
@@ -39,13 +51,10 @@ func TestPermittedAddresses(t *testing.T) {
 		if m.fw.rules.all.seed != seed {
 			t.Fatalf("the table was replaced for %+v", rules)
 		}
-		inKernel := permittedInKernel(t, m.fw, a.Link)
+		inKernel, allow, deny := permittedInKernel(t, m.fw, a.Link), parse(rules.Allow), parse(rules.Deny)
 		for n := range 256 {
-			has := func(entry string) bool {
-				p, _ := types.ParseEgressRange(entry)
-				return p.Contains(address(n))
-			}
-			want := slices.ContainsFunc(rules.Allow, has) || !slices.ContainsFunc(rules.Deny, has)
+			has := func(p netip.Prefix) bool { return p.Contains(address(n)) }
+			want := slices.ContainsFunc(allow, has) || !slices.ContainsFunc(deny, has)
 			if got := inKernel(address(n)); got != want {
 				t.Fatalf("%+v permit %s: %t, want %t", rules, address(n), got, want)
 			}

@@ -6,6 +6,8 @@ package policy
 import (
 	"net/netip"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -37,8 +39,15 @@ func New(rules *types.EgressRules) *Policy {
 	if rules == nil {
 		return nil
 	}
-	p := &Policy{rules: rules, allow: make(map[netip.Prefix]string), deny: make(map[netip.Prefix]string), names: make(map[string]string)}
-	for _, entry := range rules.Allowed() {
+	p, allowed := &Policy{rules: rules, deny: make(map[netip.Prefix]string, len(rules.Deny))}, rules.Allowed()
+	ranges := 0 // an estimate, because growing the maps would take most of the time
+	for _, entry := range allowed {
+		if last, _ := utf8.DecodeLastRuneInString(entry); unicode.IsDigit(last) {
+			ranges++
+		}
+	}
+	p.allow, p.names = make(map[netip.Prefix]string, ranges), make(map[string]string, len(allowed)-ranges)
+	for _, entry := range allowed {
 		if prefix, ok := types.ParseEgressRange(entry); ok {
 			p.allow[prefix] = entry
 		} else if name, ok := types.ParseHostPattern(entry); ok {
