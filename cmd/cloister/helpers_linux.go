@@ -28,7 +28,7 @@ func maybeHelper() {
 	if overlay.IsHelperProcess() {
 		os.Exit(overlay.Main())
 	}
-	if egress.IsFilterProcess() {
+	if egress.IsHelperProcess() {
 		os.Exit(egress.Main())
 	}
 }

@@ -187,6 +187,7 @@ func TestIPv6IsClosed(t *testing.T) {
 	_, err = fmt.Fprint(c, "leak")
 	must(t, errors.Join(err, g.echo("udp4", webAddr+echoPort, "allowed")))
 	l.stop()
+	l.killHolders()
 	flushRuleset(t)
 	must(t, echo(c, "without the table"))
 	l.wantNotReceived("leak")

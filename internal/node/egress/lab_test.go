@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/issuer"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/pidfd"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
@@ -51,7 +52,7 @@ func init() { runtime.LockOSThread() } //nolint:gochecknoinits // no test may mo
 
 // TestMain runs the tests in a new network namespace, because the filter's process and all goroutines must share the lab's host.
 func TestMain(m *testing.M) {
-	if IsFilterProcess() {
+	if IsHelperProcess() {
 		os.Exit(Main()) //nolint:forbidigo // the main function of that process
 	}
 	if os.Geteuid() != 0 || isolated() {
@@ -79,6 +80,8 @@ type lab struct {
 	// stop ends the node as a daemon's exit does.
 	stop   func()
 	guests []*guest
+	// holders has the processes that were started to hold an interlock.
+	holders chan *pidfd.Process
 }
 
 func newLab(tb testing.TB) *lab {
@@ -102,7 +105,7 @@ func newLab(tb testing.TB) *lab {
 		}
 		return errors.Join(configure("eth0", gatewayAddr+"/24"), configure("lo", local...))
 	}))
-	l := &lab{servers: startServers(tb, outside), tb: tb, dir: tb.TempDir(), program: "/proc/self/exe"}
+	l := &lab{servers: startServers(tb, outside), tb: tb, dir: tb.TempDir(), program: "/proc/self/exe", holders: make(chan *pidfd.Process, 64)}
 	l.start()
 	tb.Cleanup(func() {
 		l.stop()
@@ -121,7 +124,7 @@ func (l *lab) newNode() *Node {
 	between, err := overlay.New(overlay.Config{Manager: m, Dir: l.dir, Listen: "127.0.0.1:0", Resolvers: resolvers, Program: l.program})
 	must(l.tb, err)
 	return New(Config{
-		Network: between, Dir: l.dir + "/egress", Program: l.program, Knows: func(types.SandboxID) bool { return true },
+		Network: between, Dir: l.dir + "/egress", Program: l.program, Confine: l.recordHolder, Knows: func(types.SandboxID) bool { return true },
 		Settings: filter.Settings{Roots: l.rootPEM, Resolvers: resolvers, Blocked: []netip.Prefix{denied, netip.MustParsePrefix(guestRange)}},
 	})
 }

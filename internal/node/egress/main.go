@@ -32,13 +32,23 @@ const (
 	firstSocketFD = 4
 )
 
-// IsFilterProcess reports whether this process was started as the egress filter.
-func IsFilterProcess() bool { return filepath.Base(os.Args[0]) == processName }
+// IsHelperProcess reports whether this process was started as the egress filter or as the holder of the interlock.
+func IsHelperProcess() bool {
+	name := filepath.Base(os.Args[0])
+	return name == processName || name == holderName
+}
 
-// Main runs the filter until it is killed or fails. It returns the exit code.
+// Main runs that helper, and returns the exit code.
 func Main() int {
-	fmt.Fprintln(os.Stderr, runFilter(os.Args[1:]))
-	return 1
+	run := runFilter
+	if filepath.Base(os.Args[0]) == holderName {
+		run = runHolder
+	}
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return 0
 }
 
 // runFilter runs the filter. Its arguments are the directory for the logs and the number of sockets.

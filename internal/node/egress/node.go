@@ -20,17 +20,17 @@ import (
 // pruneInterval is how often the logs of forgotten sandboxes are deleted.
 const pruneInterval = time.Minute
 
-// Config holds the settings of a Node. All fields except Confine and Log are required.
+// Config holds the settings of a Node. All fields except Log are required.
 type Config struct {
 	// Network provides the networks of the sandboxes.
 	Network *overlay.Node
 	// Dir is the package's own directory. It is created on first use.
 	Dir      string
 	Settings filter.Settings
-	// Program is the path of this binary, which runs the filter in a separate process.
+	// Program is the path of this binary, which runs the helper processes.
 	Program string
-	// Confine limits the resources of that process.
-	Confine func(pid int) error
+	// Confine limits the resources of a helper.
+	Confine func(name string, pid int) error
 	// Knows reports whether the node has a record of a sandbox. Run deletes the logs of all others.
 	Knows func(types.SandboxID) bool
 	Log   *slog.Logger
@@ -41,6 +41,7 @@ type Node struct {
 	*overlay.Node
 	cfg    Config
 	filter *supervisor
+	holder holder
 }
 
 // New returns a Node. It changes nothing on the host.
@@ -48,7 +49,7 @@ func New(cfg Config) *Node {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	n := &Node{Node: cfg.Network, cfg: cfg, filter: newSupervisor(cfg)}
+	n := &Node{Node: cfg.Network, cfg: cfg, filter: newSupervisor(cfg), holder: holder{cfg: cfg}}
 	cfg.Network.LogQueries(n.filter.logQuery)
 	return n
 }
@@ -65,12 +66,18 @@ func (n *Node) Acquire(ctx context.Context, id types.SandboxID, p guestnet.Polic
 	return a, nil
 }
 
-// SetPolicy changes a sandbox's policy, first in the filter and then in the firewall. See guestnet.Manager.
+// SetPolicy changes a sandbox's policy in the filter and in the firewall. Meanwhile, either the old or the new one decides. See
+// guestnet.Manager.
 func (n *Node) SetPolicy(ctx context.Context, id types.SandboxID, p guestnet.Policy) error {
 	address, attached := n.GuestAddr(id)
 	switch {
 	case !attached:
-	case p.Rules != nil, p.AllowInternet && n.filter.has(id): // without rules, the filter still serves the connections that it has
+	case (p.Rules != nil || p.AllowInternet) && n.filter.has(id): // without rules, the filter still serves the connections that it has
+		put := make(chan error, 1)
+		go func() { put <- n.filter.put(ctx, filter.Guest{ID: id, Address: address, Rules: p.Rules}) }()
+		err := n.Node.SetPolicy(ctx, id, p)
+		return errors.Join(err, <-put)
+	case p.Rules != nil: // the filter must know the sandbox before the firewall redirects to it
 		if err := n.filter.put(ctx, filter.Guest{ID: id, Address: address, Rules: p.Rules}); err != nil {
 			return err
 		}
@@ -97,6 +104,7 @@ func (n *Node) Adopt(ctx context.Context, a guestnet.Attachment, p guestnet.Poli
 // Sweep removes what belongs to no sandbox, and takes over the filter of an earlier daemon. Call it after Adopt.
 func (n *Node) Sweep(ctx context.Context) error {
 	n.filter.recover(ctx)
+	defer n.holder.ensure(ctx)
 	return n.Node.Sweep(ctx)
 }
 
@@ -136,6 +144,7 @@ func (n *Node) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	loops.Go(func() { n.filter.run(ctx) })
+	loops.Go(func() { n.holder.run(ctx) })
 	loops.Go(func() { n.pruneLogs(ctx) })
 	return n.Node.Run(ctx)
 }
@@ -163,8 +172,9 @@ func (n *Node) Purge(ctx context.Context) error {
 	return n.Node.Purge(ctx)
 }
 
-// Close frees this process's own resources. The filter keeps running.
+// Close frees this process's own resources. The helpers keep running.
 func (n *Node) Close() {
 	n.filter.close()
+	n.holder.close()
 	n.Node.Close()
 }

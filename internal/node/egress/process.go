@@ -109,8 +109,8 @@ func start(ctx context.Context, cfg *Config, s sockets) (*process, error) {
 	}
 	p := &process{}
 	p.handle, err = pidfd.Open(cmd.Process.Pid, 0)
-	if err == nil && cfg.Confine != nil {
-		err = cfg.Confine(cmd.Process.Pid)
+	if err == nil {
+		err = cfg.Confine("egress", cmd.Process.Pid)
 	}
 	if err == nil {
 		p.conn, err = dialControl(ctx, cfg.Dir)

@@ -1,7 +1,7 @@
 // Package guestnet provides each sandbox's network: a network namespace, a veth link to the host, an address from the node's range, and
 // firewall rules that enforce its policy.
 //
-// It owns the links named "clo" + node + index, the nftables tables "inet cloister_<node>" and "inet cloister-interlock-<node>", one
+// It owns the links named "clo" + node + index, the nftables tables "inet cloister_<node>" and "inet cloister-interlock-<node>-*", one
 // unreachable route for the node's range, and a local route for the egress filter. Its only other change is to enable
 // net.ipv4.ip_forward, which it never disables. It must not depend on engines, records or the API. Callers persist Attachments and pass
 // them to Adopt after a restart.

@@ -275,7 +275,7 @@ func (f *firewall) remove() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.built = false
-	f.releaseInterlock()
+	f.releaseInterlock(false)
 	clear(f.permits)
 	clear(f.localMembers)
 	err := f.transact(func(c *nftables.Conn) error {
@@ -351,7 +351,7 @@ func (f *firewall) disconnect() {
 func (f *firewall) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.releaseInterlock()
+	f.releaseInterlock(f.interlock.shared)
 	f.disconnect()
 }
 

@@ -1,6 +1,7 @@
 package guestnet
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 
@@ -14,13 +15,14 @@ import (
 // The interlock is a second table. It drops the packets of guests while the node's table is missing. The node's table marks each such
 // packet just before the interlock sees it, and clears the mark just afterwards.
 //
-// The interlock belongs to a socket of this process, so `nft flush ruleset` skips it, and it ends with the process. It must not outlast the
-// process: the table of an earlier version sets no mark, and that version could not delete the interlock after a rollback.
+// The interlock belongs to a socket, so `nft flush ruleset` skips it, and it ends with the last process that has the socket. Each Manager
+// creates its own. See ShareInterlock.
 const (
 	interlockPrefix = "cloister-interlock-"
 	// interlockPriority precedes defragmentation, and thus the chains of other software.
 	interlockPriority = -450
 	interlockMark     = 0x636c6f69
+	chainMarkSet      = "mark_set"
 	// tableHasOwner is NFT_TABLE_F_OWNER. Kernels before 5.12 reject it.
 	tableHasOwner = 2
 )
@@ -33,19 +35,19 @@ func (r ruleSet) markChains() []chain {
 			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1},
 		})}}
 	}
-	return []chain{set("mark_set", interlockPriority-1, interlockMark), set("mark_clear", interlockPriority+1, 0)}
+	return []chain{set(chainMarkSet, interlockPriority-1, interlockMark), set("mark_clear", interlockPriority+1, 0)}
 }
 
 // interlock is the state of the interlock table.
 type interlock struct {
-	// owner is the connection that owns the table, or nil.
-	owner *nftables.Conn
+	// owner is the connection that owns the table, or nil. socket is the one below it.
+	owner  *nftables.Conn
+	socket *mdlayher.Conn
+	table  *nftables.Table
+	// shared means that another process may have the socket.
+	shared bool
 	// unsupported means that the kernel has no tables with an owner.
 	unsupported bool
-}
-
-func (r ruleSet) interlockRef() *nftables.Table {
-	return &nftables.Table{Name: interlockPrefix + r.plan.name, Family: nftables.TableFamilyINet}
 }
 
 // engageInterlock creates the interlock, unless it exists or the kernel has rejected flags. Call it once the node's table exists.
@@ -65,7 +67,7 @@ func (f *firewall) engageInterlock(flags uint32) error {
 	}); err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
-	t := f.rules.interlockRef()
+	t := &nftables.Table{Name: interlockPrefix + f.rules.plan.name + "-" + rand.Text()[:8], Family: nftables.TableFamilyINet}
 	err := createTable(socket, t, flags)
 	f.interlock.unsupported = errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP)
 	if err == nil {
@@ -80,7 +82,7 @@ func (f *firewall) engageInterlock(flags uint32) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("create nftables table inet %s: %w", t.Name, err), conn.CloseLasting())
 	}
-	f.interlock.owner = conn
+	f.interlock = interlock{owner: conn, socket: socket, table: t}
 	return nil
 }
 
@@ -108,10 +110,12 @@ func createTable(socket *mdlayher.Conn, t *nftables.Table, flags uint32) error {
 	return err
 }
 
-// releaseInterlock deletes the interlock. The caller holds mu.
-func (f *firewall) releaseInterlock() {
+// releaseInterlock closes the socket. With keep, the interlock lasts while another process has it. The caller holds mu.
+func (f *firewall) releaseInterlock(keep bool) {
 	if c := f.interlock.owner; c != nil {
-		c.DelTable(f.rules.interlockRef())
+		if !keep {
+			c.DelTable(f.interlock.table)
+		}
 		_, _ = c.Flush(), c.CloseLasting() // closing suffices, but a child process may have the socket until its exec
 		f.interlock.owner = nil
 	}

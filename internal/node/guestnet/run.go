@@ -120,7 +120,7 @@ func (m *Manager) reap() {
 func (m *Manager) guard() {
 	intact, err := m.fw.intact()
 	if intact {
-		_ = m.fw.engageInterlock(tableHasOwner) // that of the previous daemon may have been in the way; prepare has logged the failure
+		_ = m.fw.engageInterlock(tableHasOwner) // prepare has logged the failure
 		return
 	}
 	m.log.Warn("firewall rules were changed by another process, restoring them",
