@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
-// SetEgress replaces a running sandbox's outbound rules.
+// SetEgress replaces a running sandbox's outbound rules. A paused sandbox accepts only the kind of rules that a ceiling produces.
 func (a *Agent) SetEgress(ctx context.Context, req *agentv1.SetEgressRequest) (*agentv1.SetEgressResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
@@ -36,6 +36,9 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 	}
 	defer a.release(in)
 	r := in.record()
+	if r.State == types.StatePaused && rules.DeniesAll() && rules.Revision == r.Egress.InjectionRevision() {
+		return a.putEgress(ctx, in, r, rules) // the resume enforces them
+	}
 	if r.State != types.StateRunning || !in.alive() {
 		return in.stateError(&r)
 	}
@@ -47,16 +50,21 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 	}
 	ctx, before := context.WithoutCancel(ctx), policyOf(&r)
 	r.AllowInternet, r.Egress = rules == nil, rules
-	r.Generation++
 	err := a.guests.network.SetPolicy(ctx, in.id, policyOf(&r))
 	if err == nil {
-		r.Append(journal.Line{Time: now(), Level: "info", Message: "outbound rules changed"})
-		err = a.put(ctx, in, r, journal.Change{Type: "egress_set", Time: now(), Sandbox: r.Sandbox})
+		err = a.putEgress(ctx, in, r, rules)
 	}
 	if err != nil {
 		return errors.Join(err, a.guests.network.SetPolicy(ctx, in.id, before))
 	}
 	return nil
+}
+
+func (a *Agent) putEgress(ctx context.Context, in *instance, r journal.Record, rules *types.EgressRules) error {
+	r.AllowInternet, r.Egress = rules == nil, rules
+	r.Generation++
+	r.Append(journal.Line{Time: now(), Level: "info", Message: "outbound rules changed"})
+	return a.put(ctx, in, r, journal.Change{Type: "egress_set", Time: now(), Sandbox: r.Sandbox})
 }
 
 // trustEgressCA adds the egress CA to a running guest's trust store.

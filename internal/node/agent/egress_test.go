@@ -53,6 +53,11 @@ func TestSetEgress(t *testing.T) {
 		_, err := n.resumeIt(id)
 		m.check(err)
 		n.wantAllowed(id, "b.test")
+		m.check(n.pauseIt(id, kindMemory))
+		m.check(set(allowOnly("ceiling.test")))
+		_, err = n.resumeIt(id)
+		m.check(err)
+		n.wantAllowed(id, "ceiling.test")
 		m.check(set(nil))
 		if p := m.net.policy(id); !p.AllowInternet || p.Rules != nil {
 			m.t.Errorf("policy without rules: %+v", p)

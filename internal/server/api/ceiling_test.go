@@ -117,3 +117,15 @@ func TestRulesOfTemplatesAndWorkshops(t *testing.T) {
 		}
 	})
 }
+
+func TestCeilingPrecedesAResume(t *testing.T) {
+	for _, action := range []string{"resume", "rollback"} {
+		_, admin := newCaller(t)
+		id := admin.create(t, `{"templateID":"base"}`)
+		snapshot := decode[struct{ SnapshotID string }](t, admin.ok(t, "POST", "/sandboxes/"+id+"/snapshots", "{}")).SnapshotID
+		admin.ok(t, "POST", "/v1/sandboxes/"+id+"/pause", "")
+		admin.ok(t, "PUT", "/v1/projects/default/egress", `{"allow":["a.test"]}`)
+		body := map[string]string{"rollback": `{"snapshot":"` + snapshot + `"}`}[action]
+		admin.wantRules(t, allowOnly("a.test"), "POST /v1/sandboxes/"+id+"/"+action, body)
+	}
+}

@@ -99,6 +99,9 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
 		return types.Sandbox{}, false, err
 	}
+	if err := c.narrowPaused(ctx, &h); err != nil {
+		return types.Sandbox{}, false, err
+	}
 	box, err = c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
 		var now types.Sandbox
 		now, resumed, err = c.resumeLocked(ctx, h, req, permitted)

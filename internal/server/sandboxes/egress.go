@@ -61,6 +61,22 @@ func (c *Manager) ApplyCeiling(ctx context.Context, id types.SandboxID) error {
 	return err
 }
 
+// narrowPaused applies the ceiling to a paused sandbox before its processes run again, and updates h. The caller has claimed it for a resume.
+func (c *Manager) narrowPaused(ctx context.Context, h *cluster.Handle) error {
+	box, _ := c.cluster.Index.Get(h.Sandbox.ID) // h may predate the claim
+	if box.State != types.StatePaused || !c.exceedsCeiling(&box) {
+		return nil
+	}
+	box, err := c.commandEgress(ctx, *h, c.cluster.Ceilings.Of(box.Project).Narrow(box.OutboundRules()))
+	if errors.Is(err, errdefs.ErrUnsupported) { // the ceiling applies once the node is upgraded
+		return nil
+	}
+	if err == nil {
+		h.Sandbox = box
+	}
+	return err
+}
+
 func (c *Manager) exceedsCeiling(box *types.Sandbox) bool {
 	rules := box.OutboundRules()
 	return c.cluster.Ceilings.Of(box.Project).Narrow(rules) != rules
@@ -124,11 +140,15 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 	if h.Sandbox.State == types.StatePaused {
 		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused: resume it before you change its outbound rules", id)
 	}
+	return c.commandEgress(ctx, h, rules)
+}
+
+func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *types.EgressRules) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
 	defer cancel()
 	var resp *agentv1.SetEgressResponse
-	err = c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(id), Egress: wire.EgressToWire(rules)})
+	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
 		return err
 	})
 	if err != nil {
