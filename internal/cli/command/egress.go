@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
@@ -22,8 +24,31 @@ type EgressFlags struct {
 // Add adds the flags to a command.
 func (f *EgressFlags) Add(c *cobra.Command) {
 	c.Flags().BoolVar(&f.NoInternet, "no-internet", false, "block outbound connections, except to --allow-out")
-	config.RestrictionVar(c.Flags(), &f.allow, "allow-out", "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org")
-	config.RestrictionVar(c.Flags(), &f.deny, "deny-out", "deny these `DESTINATIONS`: addresses or ranges")
+	config.RestrictionVar(c.Flags(), &f.allow, "allow-out", "allow these `DESTINATIONS`, despite --no-internet and --deny-out: addresses, ranges, or names such as *.example.org; @FILE reads a list")
+	config.RestrictionVar(c.Flags(), &f.deny, "deny-out", "deny these `DESTINATIONS`: addresses or ranges; @FILE reads a list")
+	for _, name := range []string{"allow-out", "deny-out"} {
+		flag := c.Flags().Lookup(name)
+		flag.Value = destinations{flag.Value}
+	}
+}
+
+// destinations is a list that can have comments, and can come from a file. Linux limits an argument to 128 KiB, which long lists exceed.
+type destinations struct{ pflag.Value }
+
+// Set is part of pflag.Value.
+func (d destinations) Set(text string) error {
+	if path, ok := strings.CutPrefix(text, "@"); ok {
+		content, err := os.ReadFile(path) //nolint:gosec // the user's own
+		if err != nil {
+			return err
+		}
+		text = string(content)
+	}
+	lines := strings.FieldsFunc(strings.TrimPrefix(text, "\ufeff"), func(c rune) bool { return c == '\r' || c == '\n' })
+	for i := range lines {
+		lines[i], _, _ = strings.Cut(lines[i], "#")
+	}
+	return d.Value.Set(strings.Join(lines, "\n"))
 }
 
 // HasLists reports whether a destination was listed.
