@@ -94,6 +94,7 @@ func (e events) Append(ctx context.Context, all []cluster.Event) error {
 func (e events) Query(ctx context.Context, q cluster.EventQuery) ([]cluster.Event, error) {
 	found, err := e.history.Query(ctx, history.Query{
 		Scope: q.Scope, Sandbox: q.SandboxID, Type: q.Type, Since: q.Since, After: q.After, Limit: q.Limit, Types: q.Types, Oldest: q.Oldest, Offset: q.Offset,
+		Before: q.Before,
 	})
 	if err != nil {
 		return nil, err

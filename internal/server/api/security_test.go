@@ -63,6 +63,7 @@ var effects = map[effect][]string{
 		"GET /v1/webhooks", "GET /v1/webhooks/{id}", "GET /v1/webhooks/{id}/deliveries",
 		"GET /secrets", "GET /secrets/{id}", "GET /v1/secrets", "GET /v1/secrets/{id}", "GET /.well-known/openid-configuration", "GET /.well-known/jwks.json",
 		"GET /events/sandboxes", "GET /events/sandboxes/{id}", "GET /events/webhooks", "GET /events/webhooks/{id}",
+		"GET /events/webhooks/{id}/deliveries", "GET /events/webhooks/{id}/stats",
 		"POST /templates", // not implemented
 		"GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",

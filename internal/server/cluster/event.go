@@ -41,8 +41,8 @@ type EventQuery struct {
 	Types  []string
 	Oldest bool
 	Offset int
-	// After excludes events up to and including this ID.
-	After int64
+	// After excludes events up to and including this ID. Before, unless it is 0, excludes those from this ID on.
+	After, Before int64
 	// Limit is 1 to MaxEvents; 0 means 100.
 	Limit int
 }

@@ -51,6 +51,8 @@ type Query struct {
 	Since time.Time
 	// After is the last ID that the caller has seen.
 	After int64
+	// Before, unless it is 0, excludes the events from this ID on.
+	Before int64
 	// Limit is the number of events to return: 100 if it is 0, and at most 10,000.
 	Limit int
 }

@@ -70,6 +70,9 @@ func selectEvents(q Query) (text string, args []any) {
 	if !q.Since.IsZero() {
 		add("time >= ?", q.Since.UnixNano())
 	}
+	if q.Before > 0 {
+		add("id < ?", q.Before)
+	}
 	if q.After > 0 {
 		add("id > ?", q.After)
 	}

@@ -336,6 +336,9 @@ func changeEvent(change *nodev1.Change, box types.Sandbox, now time.Time) cluste
 	if box.Resumes > 0 {
 		e.Fields["resumes"] = strconv.FormatInt(box.Resumes, 10)
 	}
+	if e.Type == "started" || e.Type == "resumed" {
+		e.Fields["milli_cpu"], e.Fields["memory_bytes"] = strconv.FormatInt(box.Resources.MilliCPU, 10), strconv.FormatInt(box.Resources.MemoryBytes, 10)
+	}
 	if e.Type == "timeout_set" && !box.EndAt.IsZero() {
 		e.Fields["end_at"] = box.EndAt.UTC().Format(time.RFC3339)
 	}

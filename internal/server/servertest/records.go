@@ -351,6 +351,7 @@ func (r *Records) Query(_ context.Context, q cluster.EventQuery) ([]cluster.Even
 	out := []cluster.Event{}
 	for _, e := range r.events {
 		if q.Scope.Sees(e.Project) && (q.SandboxID == "" || e.SandboxID == q.SandboxID) && (q.Type == "" || e.Type == q.Type) && e.ID > q.After &&
+			(q.Before == 0 || e.ID < q.Before) &&
 			!e.Time.Before(q.Since) && (len(q.Types) == 0 || slices.Contains(q.Types, e.Type)) {
 			out = append(out, e)
 		}

@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/issuer"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -78,8 +80,36 @@ type LifecycleEvent struct {
 	TeamID  string `json:"sandbox_team_id"`
 }
 
-// LifecyclePayload converts an event to E2B's format. A type that E2B lacks keeps its name.
-func LifecyclePayload(e cluster.Event) LifecycleEvent {
+// Lifecycle converts an event to E2B's format. If the event ends an execution whose start is in the history, it describes that execution.
+func (hs *Manager) Lifecycle(ctx context.Context, e cluster.Event) (LifecycleEvent, error) {
+	out := lifecyclePayload(e)
+	if e.Type != "paused" && lifecycle[e.Type].killReason == "" {
+		return out, nil
+	}
+	previous, err := hs.cfg.History.Query(ctx, cluster.EventQuery{
+		Scope: types.ScopeOf(types.InProject(ctx, e.Project)), SandboxID: e.SandboxID, Before: e.ID, Limit: 1,
+		Types: []string{"started", "resumed", "paused", "lost"},
+	})
+	if err != nil || len(previous) == 0 {
+		return out, err
+	}
+	start := previous[0]
+	milliCPU, _ := strconv.ParseInt(start.Fields["milli_cpu"], 10, 64) // only the start of an execution has the size
+	if memory, _ := strconv.ParseInt(start.Fields["memory_bytes"], 10, 64); memory > 0 {
+		out.Data["execution"] = map[string]any{
+			"started_at": start.Time.UTC().Truncate(time.Microsecond), "execution_time": max(0, e.Time.Sub(start.Time).Milliseconds()),
+			"vcpu_count": (milliCPU + 999) / 1000, "memory_mb": memory >> 20,
+		}
+	}
+	return out, nil
+}
+
+// lifecycleName returns E2B's name of an event type. A type that E2B lacks keeps its name.
+func lifecycleName(kind string) string { return lifecyclePrefix + cmp.Or(lifecycle[kind].name, kind) }
+
+func lifecycleID(e cluster.Event) string { return issuer.UUID(e.ID, e.Time.UnixNano()) }
+
+func lifecyclePayload(e cluster.Event) LifecycleEvent {
 	resumes, _ := strconv.ParseInt(e.Fields["resumes"], 10, 64) // absent before the first
 	l, metadata := lifecycle[e.Type], map[string]string{}
 	maps.Copy(metadata, e.Metadata)
@@ -91,20 +121,30 @@ func LifecyclePayload(e cluster.Event) LifecycleEvent {
 		data["set_timeout"] = at
 	}
 	return LifecycleEvent{
-		ID: issuer.UUID(e.ID, e.Time.UnixNano()), Version: "v2", Type: lifecyclePrefix + cmp.Or(l.name, e.Type), Timestamp: e.Time.UTC().Truncate(time.Microsecond),
+		ID: lifecycleID(e), Version: "v2", Type: lifecycleName(e.Type), Timestamp: e.Time.UTC().Truncate(time.Microsecond),
 		Category: "lifecycle", Label: l.label, Data: data, SandboxID: string(e.SandboxID), ExecutionID: issuer.ExecutionID(e.SandboxID, resumes),
 		TemplateID: e.Fields["template_id"], TeamID: e.Project.String(),
 	}
 }
 
 // encodeE2B returns the body and the headers of a delivery in E2B's format. E2B's signature is a plain hash, not an HMAC.
-func encodeE2B(h *Hook, e cluster.Event, d *Delivery) ([]byte, http.Header, error) {
-	body, err := json.Marshal(LifecyclePayload(e))
+func (hs *Manager) encodeE2B(ctx context.Context, h *Hook, e cluster.Event, d *Delivery) ([]byte, http.Header, error) {
+	d.attempt = Attempt{ID: issuer.UUID(h.ID, d.ID, d.At.UnixNano()), Event: e.ID, EventID: lifecycleID(e), URL: h.URL}
+	body, err := hs.e2bBody(ctx, e)
 	sum := sha256.Sum256(append([]byte(h.Secret), body...))
-	return body, http.Header{
-		"E2b-Webhook-Id": {h.ID}, "E2b-Delivery-Id": {issuer.UUID(h.ID, d.ID, d.At.UnixNano())},
-		"E2b-Signature-Version": {"v1"}, "E2b-Signature": {base64.RawStdEncoding.EncodeToString(sum[:])},
-	}, err
+	return body, e2bHeader(h.ID, d.attempt.ID, base64.RawStdEncoding.EncodeToString(sum[:])), err
+}
+
+func (hs *Manager) e2bBody(ctx context.Context, e cluster.Event) ([]byte, error) {
+	payload, err := hs.Lifecycle(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(payload)
+}
+
+func e2bHeader(hook, attempt, signature string) http.Header {
+	return http.Header{"E2b-Webhook-Id": {hook}, "E2b-Delivery-Id": {attempt}, "E2b-Signature-Version": {"v1"}, "E2b-Signature": {signature}}
 }
 
 // E2BChange lists the fields that only webhooks in E2B's format have. A nil field is left unchanged.

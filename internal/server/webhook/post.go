@@ -42,6 +42,9 @@ type Delivery struct {
 	// Status is the HTTP status, or 0 without a response. Answer is the start of the response body, or the error.
 	Status int    `json:"status,omitempty"`
 	Answer string `json:"answer,omitempty"`
+
+	// attempt has the details that only webhooks in E2B's format record.
+	attempt Attempt
 }
 
 // The states of a Delivery.
@@ -110,7 +113,7 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 	if e.ID == 0 {
 		d.ID = "test" + strings.ToLower(rand.Text()[:12])
 	}
-	body, header, err := encode(h, e, &d)
+	body, header, err := hs.encode(ctx, h, e, &d)
 	if err != nil {
 		d.Answer = err.Error()
 		return d
@@ -130,6 +133,7 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 	resp, err := by.Do(req)
 	d.Took = time.Since(d.At)
 	if err != nil {
+		d.attempt.ErrorClass = errorClass(err)
 		if in, ok := errors.AsType[*url.Error](err); ok {
 			err = in.Err
 		}
@@ -146,9 +150,9 @@ func (hs *Manager) post(ctx context.Context, h *Hook, e cluster.Event) Delivery 
 }
 
 // encode returns the body of a delivery, and the headers that identify and sign it.
-func encode(h *Hook, e cluster.Event, d *Delivery) ([]byte, http.Header, error) {
+func (hs *Manager) encode(ctx context.Context, h *Hook, e cluster.Event, d *Delivery) ([]byte, http.Header, error) {
 	if h.E2B {
-		return encodeE2B(h, e, d)
+		return hs.encodeE2B(ctx, h, e, d)
 	}
 	body, err := json.Marshal(Payload(e))
 	stamp := strconv.FormatInt(d.At.Unix(), 10)

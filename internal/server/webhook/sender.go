@@ -34,6 +34,9 @@ type sender struct {
 type Status struct {
 	Hook       Hook
 	Deliveries []Delivery
+	// Attempts and Hours are oldest first. Only webhooks in E2B's format have them.
+	Attempts []Attempt
+	Hours    []Hour
 }
 
 func (s *sender) hook() Hook {
@@ -45,7 +48,7 @@ func (s *sender) hook() Hook {
 func (s *sender) sent() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := Status{Hook: s.state.Hook, Deliveries: slices.Clone(s.state.Deliveries)}
+	out := Status{Hook: s.state.Hook, Deliveries: slices.Clone(s.state.Deliveries), Attempts: slices.Clone(s.state.Attempts), Hours: slices.Clone(s.state.Hours)}
 	slices.Reverse(out.Deliveries)
 	return out
 }
@@ -252,6 +255,9 @@ const maxDeliveries = 50
 func (s *sender) addDelivery(d Delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.state.E2B {
+		s.state.addAttempt(d)
+	}
 	all := slices.DeleteFunc(s.state.Deliveries, func(o Delivery) bool { return o.ID == d.ID })
 	all = append(all, d)
 	s.state.Deliveries, s.dirty = all[max(0, len(all)-maxDeliveries):], true

@@ -24,6 +24,8 @@ type record struct {
 	// Refused are events that the receiver rejected. They are retried out of order.
 	Refused    []refusal  `json:"refused,omitempty"`
 	Deliveries []Delivery `json:"deliveries,omitempty"`
+	Attempts   []Attempt  `json:"attempts,omitempty"`
+	Hours      []Hour     `json:"hours,omitempty"`
 }
 
 // Records stores each webhook as a document that is named after its ID. Deleting a missing document is not an error.

@@ -25,7 +25,9 @@ sandboxTest('metadata changes, and lifecycle events are listed', async (s) => {
   assert.equal(await names('offset=2&limit=2'), 'resumed paused')
   assert.equal(await names('types=sandbox.lifecycle.created&types=sandbox.lifecycle.paused'), 'paused created')
   const [killed, updated, resumed, paused] = await send('GET', `/events${path}`)
-  assert.deepEqual(killed.eventData, { kill_reason: 'request', sandbox_metadata: { kept: '1', added: '3' } })
+  const { execution, ...data } = killed.eventData
+  assert.ok(execution.execution_time >= 0 && execution.vcpu_count > 0 && execution.memory_mb > 0)
+  assert.deepEqual(data, { kill_reason: 'request', sandbox_metadata: { kept: '1', added: '3' } })
   assert.ok(updated.eventData.set_timeout && updated.sandboxTemplateId)
   assert.equal(killed.sandboxExecutionId, resumed.sandboxExecutionId)
   assert.notEqual(paused.sandboxExecutionId, resumed.sandboxExecutionId)

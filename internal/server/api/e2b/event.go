@@ -15,10 +15,13 @@ import (
 )
 
 // eventHandler serves the lifecycle events of sandboxes.
-type eventHandler struct{ cluster *cluster.Cluster }
+type eventHandler struct {
+	cluster  *cluster.Cluster
+	webhooks *webhook.Manager
+}
 
 func eventRoutes(s *server.Server) []httpio.Route {
-	h := &eventHandler{cluster: s.Cluster}
+	h := &eventHandler{cluster: s.Cluster, webhooks: s.Webhooks}
 	return []httpio.Route{
 		{Method: "GET", Path: "/events/sandboxes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List the lifecycle events of all sandboxes."},
 		{Method: "GET", Path: "/events/sandboxes/{id}", Handle: h.list, Permission: rbac.ViewProject, Summary: "List a sandbox's lifecycle events."},
@@ -52,7 +55,11 @@ func (h *eventHandler) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	out := make([]eventWire, len(events))
 	for i, e := range events {
-		out[i] = eventWire(webhook.LifecyclePayload(e))
+		payload, err := h.webhooks.Lifecycle(r.Context(), e)
+		if err != nil {
+			return err
+		}
+		out[i] = eventWire(payload)
 	}
 	if !q.Oldest {
 		slices.Reverse(out)
@@ -66,10 +73,15 @@ func eventQuery(r *http.Request) (cluster.EventQuery, error) {
 	limit, limitErr := httpio.Int(values, "limit", 1, maxEvents, defaultEvents)
 	offset, offsetErr := httpio.Int(values, "offset", 0, maxOffset, 0)
 	oldest, orderErr := httpio.Bool(values, "orderAsc")
-	kinds, typesErr := webhook.LifecycleTypes(strings.FieldsFunc(strings.Join(values["types"], ","), func(c rune) bool { return c == ',' }))
+	kinds, typesErr := webhook.LifecycleTypes(commaList(values["types"]))
 	q := cluster.EventQuery{Types: kinds, Oldest: oldest, Offset: int(offset), Limit: int(limit)}
 	if err == nil && r.PathValue("id") != "" {
 		q.SandboxID, err = sandboxID(r)
 	}
 	return q, cmp.Or(err, limitErr, offsetErr, orderErr, typesErr)
+}
+
+// commaList returns the entries of a query parameter that is repeated, has commas, or both.
+func commaList(values []string) []string {
+	return strings.FieldsFunc(strings.Join(values, ","), func(c rune) bool { return c == ',' })
 }

@@ -27,6 +27,8 @@ func webhookRoutes(s *server.Server) []httpio.Route {
 		{Method: "GET", Path: "/events/webhooks/{id}", Handle: h.get, Permission: rbac.AdminProject, Summary: "Get a webhook."},
 		{Method: "PATCH", Path: "/events/webhooks/{id}", Handle: h.update, Permission: rbac.AdminProject, Summary: "Update a webhook."},
 		{Method: "DELETE", Path: "/events/webhooks/{id}", Handle: h.delete, Permission: rbac.AdminProject, Summary: "Delete a webhook."},
+		{Method: "GET", Path: "/events/webhooks/{id}/deliveries", Handle: h.deliveries, Permission: rbac.AdminProject, Summary: "List a webhook's recent attempts, by event."},
+		{Method: "GET", Path: "/events/webhooks/{id}/stats", Handle: h.stats, Permission: rbac.AdminProject, Summary: "Get a webhook's hourly totals."},
 	}
 }
 
@@ -95,24 +97,24 @@ func (h *webhookHandler) create(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusCreated, webhookToWire(hook))
 }
 
-func (h *webhookHandler) find(r *http.Request) (webhook.Hook, error) {
+func (h *webhookHandler) find(r *http.Request) (webhook.Status, error) {
 	s, err := h.webhooks.Get(r.Context(), r.PathValue("id"))
 	if err == nil && !s.Hook.E2B {
 		err = errdefs.NotFoundf("webhook %s is not in E2B's format: use /v1/webhooks", s.Hook.ID)
 	}
-	return s.Hook, err
+	return s, err
 }
 
 func (h *webhookHandler) get(w http.ResponseWriter, r *http.Request) error {
-	hook, err := h.find(r)
+	found, err := h.find(r)
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, webhookToWire(hook))
+	return httpio.JSON(w, http.StatusOK, webhookToWire(found.Hook))
 }
 
 func (h *webhookHandler) update(w http.ResponseWriter, r *http.Request) error {
-	hook, err := h.find(r)
+	found, err := h.find(r)
 	if err != nil {
 		return err
 	}
@@ -120,7 +122,7 @@ func (h *webhookHandler) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	s, err := h.webhooks.Update(r.Context(), hook.ID, c)
+	s, err := h.webhooks.Update(r.Context(), found.Hook.ID, c)
 	if err != nil {
 		return err
 	}
@@ -128,9 +130,9 @@ func (h *webhookHandler) update(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *webhookHandler) delete(w http.ResponseWriter, r *http.Request) error {
-	hook, err := h.find(r)
+	found, err := h.find(r)
 	if err == nil {
-		err = h.webhooks.Delete(r.Context(), hook.ID)
+		err = h.webhooks.Delete(r.Context(), found.Hook.ID)
 	}
 	if err != nil {
 		return err

@@ -168,9 +168,9 @@ func Int(q url.Values, name string, least, most, byDefault int64) (int64, error)
 // Bool returns a boolean query parameter, or false if it is absent.
 func Bool(q url.Values, name string) (bool, error) {
 	switch text := q.Get(name); text {
-	case "", "false":
+	case "", "false", "False": // Python capitalizes them
 		return false, nil
-	case "true":
+	case "true", "True":
 		return true, nil
 	default:
 		return false, errdefs.Invalidf("%s %.40q: must be true or false", name, text)
