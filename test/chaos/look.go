@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -217,7 +218,7 @@ func (r *Run) twice(ctx context.Context) []Violation {
 
 // groups returns the sandboxes of a node that have a cgroup.
 func groups(node string) []string {
-	const besideGuests = "tunnel" // the cgroup of the overlay network's process
+	helpers := []string{"tunnel", "egress", "interlock"} // their cgroups are next to those of the guests
 	var out []string
 	for _, pattern := range []string{"/sys/fs/cgroup/*/cloister-" + node + "/*", "/sys/fs/cgroup/cloister-" + node + "/*"} {
 		paths, err := filepath.Glob(pattern)
@@ -227,7 +228,7 @@ func groups(node string) []string {
 		for _, path := range paths {
 			info, err := os.Stat(path)
 			name := filepath.Base(path)
-			if _, bad := types.ParseSandboxID(name); err == nil && info.IsDir() && bad == nil && name != besideGuests {
+			if _, bad := types.ParseSandboxID(name); err == nil && info.IsDir() && bad == nil && !slices.Contains(helpers, name) {
 				out = append(out, name)
 			}
 		}
