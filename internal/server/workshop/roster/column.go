@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -49,13 +50,14 @@ var titles = sync.OnceValue(func() map[string]column {
 	return out
 })
 
-// groupTitles has the keys of titles whose columns contain words, but no names of people.
+// groupTitles has the keys of titles whose columns contain words, but not the names of the listed people.
 //
 //nolint:gochecknoglobals // a table in several languages, never written
 var groupTitles = sync.OnceValue(func() map[string]bool {
 	out := make(map[string]bool)
 	for word := range strings.FieldsSeq("group groups team class section cohort department faculty school university organization organisation company " +
 		"course project program programme major subject level grade status type title gender country city location room language note notes comment comments " +
+		"teacher tutor instructor supervisor manager parent guardian emergency " +
 		"gruppe gruppen klasse klassen abteilung firma schule studiengang fach anrede geschlecht ort raum bemerkung kommentar " +
 		"groupe classe équipe service entreprise statut grupo clase equipo curso departamento empresa turma gruppo squadra groep klas afdeling " +
 		"grupp klass grupa klasa skupina třída sınıf grup группа класс отдел 组 小组 班级 部门 グループ クラス 所属 그룹 반") {
@@ -64,9 +66,32 @@ var groupTitles = sync.OnceValue(func() map[string]bool {
 	return out
 })
 
-// isGroupTitle reports whether a title is one such as "Group" or "Team name".
+// isGroupTitle reports whether a title is one such as "Group", "Lab group" or "Team name".
 func isGroupTitle(title string) bool {
-	return groupTitles()[strings.TrimSuffix(qualifier.ReplaceAllString(titleKey(title), ""), "name")]
+	return slices.ContainsFunc(titleWords(title), func(word string) bool {
+		return groupTitles()[strings.TrimSuffix(qualifier.ReplaceAllString(word, ""), "name")]
+	})
+}
+
+func titleWords(title string) []string {
+	return strings.Fields(nonLetters.ReplaceAllString(latin.Fold(title), " "))
+}
+
+// nameInPhrase returns the part of a name that a title such as "What is your first name?" refers to.
+func nameInPhrase(title string) column {
+	if isGroupTitle(title) {
+		return ignored
+	}
+	words := titleWords(title)
+	for i := range len(words) - 1 {
+		switch pair := words[i] + words[i+1]; {
+		case pair == "yourname" || pair == "firstand":
+			return name
+		case slices.Contains([]column{name, first, middle, last}, titles()[pair]):
+			return titles()[pair]
+		}
+	}
+	return ignored
 }
 
 var (

@@ -24,6 +24,9 @@ func readRows(raw []byte, encoding string, report *Report) ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
+		if rows := recipients(text, report); rows != nil {
+			return rows, nil
+		}
 		return split(text)
 	}
 	sheet, err := xlsx.Read(raw)

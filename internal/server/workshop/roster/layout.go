@@ -81,6 +81,7 @@ func newLayout(header []string, rows []row) (*layout, error) {
 		}
 	}
 	o.findMail(rows)
+	o.findPhrases(rows)
 	switch {
 	case header == nil:
 		o.byPosition(rows)
@@ -110,6 +111,18 @@ func (o *layout) text(r row, c column) string {
 		}
 	}
 	return strings.Join(parts, " ")
+}
+
+// findPhrases assigns the missing parts of the name to columns whose title is a phrase, as in the results of a form.
+func (o *layout) findPhrases(rows []row) {
+	if o.has(name) || o.has(first) && o.has(last) {
+		return
+	}
+	for i, title := range o.header {
+		if c := nameInPhrase(title); o.columns[i] == ignored && !o.has(c) && mostly(rows, i, isName) {
+			o.columns[i] = c
+		}
+	}
 }
 
 func (o *layout) findMail(rows []row) {

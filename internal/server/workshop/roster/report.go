@@ -2,6 +2,7 @@ package roster
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -49,5 +50,12 @@ func (o *layout) describe(rows []row, report *Report) {
 	report.addf("Columns used: %s", strings.Join(used, ", "))
 	if len(unused) > 0 {
 		report.addf("Columns ignored: %s", strings.Join(unused, ", "))
+	}
+	// Among rows with addresses, one without is often a total or a second header.
+	without := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return o.text(r, address) != "" })
+	if 2*len(without) < len(rows) && len(without) <= maxErrors {
+		for _, r := range without {
+			report.addf("Line %d has no email address, but counts as a person: %.80s", r.line, strings.TrimSpace(strings.Join(r.cells, " ")))
+		}
 	}
 }
