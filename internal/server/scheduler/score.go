@@ -66,7 +66,7 @@ func (p *rules) parts(n *Node, r *Request, v *Verdict, against int, hasImage boo
 		Affinity: preferred(n.Labels, r.Preferences, against),
 	}
 	if r.VMs != nil {
-		r.VMs.score(n, &parts)
+		r.VMs.score(n, r.Resources, &parts)
 	}
 	if p.Strategy == Binpack {
 		parts.Load, parts.Sandboxes = 1-parts.Load, 1-parts.Sandboxes

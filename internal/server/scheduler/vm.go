@@ -23,6 +23,8 @@ type VMHosts struct {
 	ByNode map[types.NodeID]VMHost
 	// Largest has the largest physical amount of each resource.
 	Largest types.Resources
+	// Stopped means that the VM starts later, so the memory that is free now does not show where it can run.
+	Stopped bool
 }
 
 // narrow applies the host's memory limits to a verdict.
@@ -39,11 +41,14 @@ func (h VMHost) narrow(v *Verdict) {
 
 // score replaces the components that measure load. Memory counts twice as much as CPU. The result varies by less than 0.5, so that it never
 // outweighs the preference for KVM.
-func (hs *VMHosts) score(n *Node, parts *Weights) {
+func (hs *VMHosts) score(n *Node, want types.Resources, parts *Weights) {
 	h := hs.ByNode[n.ID]
 	memory := headroom(h.Physical.MemoryBytes, h.Assigned.MemoryBytes, hs.Largest.MemoryBytes, n.UsedMemory, 0.5)
 	cpu := headroom(h.Physical.MilliCPU, h.Assigned.MilliCPU, hs.Largest.MilliCPU, n.UsedCPU, 0.25) // a CPU sample is momentary
 	parts.Load, parts.UsedCPU, parts.UsedMemory = (2*memory+cpu)/6, 1, 1
+	if hs.Stopped && h.MemoryLimit > 0 && h.Assigned.MemoryBytes+want.MemoryBytes > h.MemoryLimit {
+		parts.Load /= 4 // below every host that can run all of its VMs together
+	}
 }
 
 // headroom rates the free amount of a resource from 0 to 1. The measured use has the given weight, and the assigned amount the rest. The

@@ -47,3 +47,18 @@ func TestVMMemoryLimits(t *testing.T) {
 		t.Errorf("a VM larger than every host: %s", d.Explain(2))
 	}
 }
+
+func TestStoppedVMsArePlacedWhereAllCanStart(t *testing.T) {
+	s, r := vmCluster(2 << 30)
+	r.VMs.Stopped = true
+	r.VMs.ByNode["b"] = VMHost{Physical: r.VMs.Largest, MemoryLimit: 6 << 30}
+	for range 14 {
+		id := Place(s, r).Candidates[0]
+		h := r.VMs.ByNode[id]
+		h.Assigned = h.Assigned.Add(r.Resources)
+		r.VMs.ByNode[id] = h
+	}
+	if got := r.VMs.ByNode["b"].Assigned.MemoryBytes >> 30; got != 6 {
+		t.Errorf("the node that can run 6 GiB of VMs got %d GiB", got)
+	}
+}

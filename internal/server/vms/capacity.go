@@ -51,6 +51,7 @@ func (vs *Manager) schedule(v types.VM, ask *scheduler.Request, starts bool) sch
 	vs.scheduling.Lock()
 	defer vs.scheduling.Unlock()
 	ask.VMs = vs.Hosts()
+	ask.VMs.Stopped = !starts
 	d := vs.cluster.Nodes.Place(*ask, time.Now())
 	if len(d.Candidates) > 0 {
 		v.Node = d.Candidates[0]
