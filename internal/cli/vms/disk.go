@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -99,9 +101,18 @@ func (vc commands) export() *cobra.Command {
 		Args:              command.Exactly(2, "a VM and a file; - is standard output"),
 		ValidArgsFunction: vc.Complete(1, vmNames),
 		RunE: func(c *cobra.Command, args []string) error {
-			return vc.Download(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportVM(c.Context(), args[0]) })
+			return vc.downloadDisk(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportVM(c.Context(), args[0]) })
 		},
 	}
+}
+
+// downloadDisk is Download, but rejects a file name that promises another disk format.
+func (vc commands) downloadDisk(file string, open func(*clientconn.Conn) (io.ReadCloser, error)) error {
+	formats := map[string]string{".vmdk": "vmdk", ".ova": "vmdk", ".vdi": "vdi", ".vhd": "vpc", ".vhdx": "vhdx", ".raw": "raw"}
+	if format := formats[strings.ToLower(filepath.Ext(file))]; format != "" {
+		return &command.UsageError{Err: fmt.Errorf("%s: disks are exported as qcow2; export to a .qcow2 file, then run `qemu-img convert -O %s`", file, format)}
+	}
+	return vc.Download(file, open)
 }
 
 func (vc commands) iso() *cobra.Command {

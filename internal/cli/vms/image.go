@@ -267,7 +267,7 @@ func (vc commands) imageExport() *cobra.Command {
 		Args:              command.Exactly(2, "an image and a file; - is standard output"),
 		ValidArgsFunction: vc.Complete(1, imageNames),
 		RunE: func(c *cobra.Command, args []string) error {
-			return vc.Download(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportDiskImage(c.Context(), args[0]) })
+			return vc.downloadDisk(args[1], func(cn *clientconn.Conn) (io.ReadCloser, error) { return cn.API.ExportDiskImage(c.Context(), args[0]) })
 		},
 	}
 }
