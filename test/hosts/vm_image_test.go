@@ -64,9 +64,11 @@ func TestVMDiskTravels(t *testing.T) {
 	run(0, "course", "image add course --from-vm gold")
 	run(0, "", "vm export gold", filepath.Join(dir, "vm"))
 	run(6, "already exists", "vm export gold", filepath.Join(dir, "vm"))
+	run(2, "qemu-img convert -O vmdk", "vm export gold", filepath.Join(dir, "gold.vmdk"))
 	run(0, "", "vm rm gold")
 	run(0, "", "image export course", filepath.Join(dir, "course"))
 	run(0, "", "image export small", filepath.Join(dir, "small"))
+	checkSavedIdentity(t, d.DataDir())
 
 	other := harness.Start(t, "--pool-min", "0", "--pool-max", "0")
 	run = expectCLI(t, other.DataDir())
@@ -76,6 +78,20 @@ func TestVMDiskTravels(t *testing.T) {
 		talk(t, other.Client(), name, "", want)
 		run(0, "", "vm rm", name)
 	}
+}
+
+// checkSavedIdentity checks that a saved image lacks the machine ID, and that the VM and its export retain it.
+func checkSavedIdentity(t *testing.T, dataDir string) {
+	t.Helper()
+	run, dir := expectCLI(t, dataDir), t.TempDir()
+	emulator.Output(t, dir, "sh", "-ec", "mkdir -p root/etc; echo source-id > root/etc/machine-id; echo lesson > root/notes; mke2fs -q -t ext4 -d root disk 8M")
+	run(0, "", "image add system", filepath.Join(dir, "disk"))
+	run(0, "", "vm create source --off --image system"+tinyVM)
+	run(0, "", "image add saved --from-vm source")
+	if strings.Contains(run(0, "lesson", "image export saved -"), "source-id") {
+		t.Error("the saved image has the machine ID of its source")
+	}
+	run(0, "source-id", "vm export source -")
 }
 
 // TestVMRequestsAreChecked covers checksums, user data, and the node's physical memory.

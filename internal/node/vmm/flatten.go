@@ -10,34 +10,41 @@ import (
 )
 
 // Flatten merges the disk of a stopped VM with its base image, and passes the qcow2 file to read. The file has no snapshots. The VM can start
-// again once read is called. Errors: ErrNotFound, ErrConflict, ErrExhausted.
-func (ms *Manager) Flatten(ctx context.Context, id types.VMID, read func(*os.File) error) (err error) {
+// again once read is called. With asImage, the file is generalized. Errors: ErrNotFound, ErrConflict, ErrExhausted.
+func (ms *Manager) Flatten(ctx context.Context, id types.VMID, asImage bool, read func(*os.File) error) (err error) {
 	f, err := os.CreateTemp(ms.cfg.Dir, ".flat-")
 	if err != nil {
 		return err
+	}
+	format, copies := types.DiskQCOW2, int64(1)
+	if asImage {
+		format, copies = types.DiskRaw, 2
 	}
 	var held types.Resources
 	defer func() {
 		err = errors.Join(err, f.Close(), os.Remove(f.Name()), ms.cfg.Capacity.Adjust(context.WithoutCancel(ctx), types.Resources{}.Sub(held)))
 	}()
 	_, err = ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
-		if err := ms.cfg.Capacity.Claim(ctx, "a copy of the disk of VM "+rec.Name, types.Resources{DiskBytes: rec.DiskBytes}); err != nil {
+		if err := ms.cfg.Capacity.Claim(ctx, "a copy of the disk of VM "+rec.Name, types.Resources{DiskBytes: copies * rec.DiskBytes}); err != nil {
 			return err
 		}
-		held.DiskBytes = rec.DiskBytes
-		return m.flattenTo(ctx, rec, f)
+		held.DiskBytes = copies * rec.DiskBytes
+		return m.flattenTo(ctx, rec, f, format)
 	})
 	if err != nil {
 		return err
 	}
+	if asImage {
+		return ms.generalize(ctx, id, f, read)
+	}
 	return read(f)
 }
 
-func (m *instance) flattenTo(ctx context.Context, rec *record, to *os.File) error {
+func (m *instance) flattenTo(ctx context.Context, rec *record, to *os.File, format types.DiskFormat) error {
 	if err := to.Chown(jail.Nobody, jail.Nobody); err != nil {
 		return err
 	}
-	spec := m.jail(m.tools.Image, "convert", "-q", "-f", "qcow2", "-O", "qcow2", m.diskInJail(), "/to")
+	spec := m.jail(m.tools.Image, "convert", "-q", "-f", "qcow2", "-O", string(format), m.diskInJail(), "/to")
 	spec.Binds = append(m.binds(rec), jail.Bind{From: to.Name(), At: "/to", Writable: true})
 	spec.MaxFileBytes = rec.DiskBytes + rec.DiskBytes/tablesPart + tablesMinBytes
 	_, err := runTool(ctx, spec) // no timeout, because the duration depends on the disk's size

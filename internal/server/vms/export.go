@@ -21,7 +21,11 @@ func (vs *Manager) Disk(ctx context.Context, ref string) (*vmimages.Disk, error)
 	if err != nil {
 		return nil, err
 	}
-	return &vmimages.Disk{VM: v, Open: func(ctx context.Context) (io.ReadCloser, error) { return vs.openDisk(ctx, &v) }}, nil
+	return &vmimages.Disk{
+		VM:              v,
+		Open:            func(ctx context.Context) (io.ReadCloser, error) { return vs.openDisk(ctx, &v, "") },
+		OpenGeneralized: func(ctx context.Context) (io.ReadCloser, error) { return vs.openDisk(ctx, &v, "?image") },
+	}, nil
 }
 
 // requireOff rejects a VM that is known to be on. Its node makes the final check.
@@ -33,12 +37,12 @@ func (vs *Manager) requireOff(v *types.VM) error {
 }
 
 // openDisk allows one export of a VM at a time, because each leaves a copy on the node that no quota counts. Others wait.
-func (vs *Manager) openDisk(ctx context.Context, v *types.VM) (io.ReadCloser, error) {
+func (vs *Manager) openDisk(ctx context.Context, v *types.VM, query string) (io.ReadCloser, error) {
 	release, err := vs.exports.Acquire(ctx, v.ID)
 	if err != nil {
 		return nil, errdefs.Unavailablef("timed out waiting for another export of VM %s", v.Name)
 	}
-	body, err := vs.client.request(ctx, v.Node, http.MethodPost, "/vms/"+string(v.ID)+"/disk", nil)
+	body, err := vs.client.request(ctx, v.Node, http.MethodPost, "/vms/"+string(v.ID)+"/disk"+query, nil)
 	if err != nil {
 		release()
 		return nil, fmt.Errorf("export VM %s: %w", v.Name, err)

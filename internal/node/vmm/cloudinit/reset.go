@@ -22,7 +22,9 @@ func resetScript(id types.VMID) string {
 	if [ -d /run/systemd/system ]; then systemctl --no-block try-restart systemd-journald; fi
 done
 `
-	return "own=" + string(id) + "\n" + reset + strings.ReplaceAll(`mkdir -p SCRIPTS
+	// A generalized image has an empty machine ID, which only systemd replaces.
+	const fill = "if [ -f /etc/machine-id ] && [ ! -s /etc/machine-id ]; then tr -d - </proc/sys/kernel/random/uuid > /etc/machine-id; fi\n"
+	return "own=" + string(id) + "\n" + fill + reset + strings.ReplaceAll(`mkdir -p SCRIPTS
 cat > SCRIPTS/cloister-reset <<'END'
 #!/bin/sh
 own=$(readlink /var/lib/cloud/instance) || exit 0

@@ -30,6 +30,9 @@ func TestOnlyACopyGetsANewMachineID(t *testing.T) {
 	if got := boot(source); got != "original" {
 		t.Errorf("the source has the machine ID %q; want it unchanged", got)
 	}
+	if err := os.Truncate(filepath.Join(root, "etc/machine-id"), 0); err != nil || boot(source) == "" {
+		t.Errorf("an empty machine ID was not replaced: %v", err)
+	}
 	replaced := boot(first)
 	if !regexp.MustCompile(`^[0-9a-f]{32}$`).MatchString(replaced) {
 		t.Errorf("the copy has the machine ID %q; want a new one", replaced)

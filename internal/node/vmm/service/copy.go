@@ -27,7 +27,7 @@ func (s *Service) export(w http.ResponseWriter, r *http.Request) error {
 // disk sends a VM's disk as a standalone qcow2 file.
 func (s *Service) disk(w http.ResponseWriter, r *http.Request) error {
 	begun := false
-	err := s.vms.Flatten(r.Context(), types.VMID(r.PathValue("id")), func(f *os.File) error {
+	err := s.vms.Flatten(r.Context(), types.VMID(r.PathValue("id")), r.URL.Query().Has("image"), func(f *os.File) error {
 		begun = true
 		_, err := io.Copy(w, f)
 		return err

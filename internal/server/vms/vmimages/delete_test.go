@@ -66,7 +66,7 @@ func TestImageIsReadyBeforeImportReturns(t *testing.T) {
 	open := func(context.Context) (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(append(append(make([]byte, 510), 0x55, 0xaa), make([]byte, 1<<20-512)...))), nil
 	}
-	if _, err := im.Create(ctx, Request{Name: "disk", Disk: &Disk{Open: open}}); err != nil {
+	if _, err := im.Create(ctx, Request{Name: "disk", Disk: &Disk{OpenGeneralized: open}}); err != nil {
 		t.Fatal(err)
 	}
 	im.imports.running.Wait()

@@ -12,8 +12,8 @@ import (
 // Disk is the disk of a VM.
 type Disk struct {
 	VM types.VM
-	// Open returns it as a standalone qcow2 file.
-	Open func(context.Context) (io.ReadCloser, error)
+	// Open returns it as a standalone qcow2 file. OpenGeneralized also removes the VM's identity, if the node can edit its file system.
+	Open, OpenGeneralized func(context.Context) (io.ReadCloser, error)
 }
 
 // save starts copying a VM's disk to an image. VMs from that image default to the same hardware.
@@ -21,7 +21,7 @@ func (im *Manager) save(ctx context.Context, out *types.DiskImage, disk *Disk) (
 	out.Hardware, out.Keyboard = disk.VM.Hardware, disk.VM.Keyboard
 	out.Hardware.Firmware, out.Hardware.Discs = cmp.Or(out.Hardware.Firmware, types.FirmwareBIOS), nil
 	write := func(ctx context.Context, _ *job, to io.Writer) error {
-		from, err := disk.Open(ctx)
+		from, err := disk.OpenGeneralized(ctx)
 		if err != nil {
 			return err
 		}

@@ -1,0 +1,82 @@
+// Package generalize removes the identity of a Linux system from a raw disk, so that the disk can serve as an image.
+//
+// The disk is untrusted. This package parses only its partition table. It leaves ext2, ext3 and ext4 file systems to e2fsprogs, which the
+// caller must confine, and does not change other file systems.
+package generalize
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// Tool runs a program of e2fsprogs with the scratch file as its last argument. It returns the combined output and the exit code.
+type Tool func(ctx context.Context, input, program string, args ...string) (output string, code int, err error)
+
+// ErrUnchanged means that the disk is intact but still has its identity.
+var ErrUnchanged = errors.New("the disk was not generalized")
+
+// Disk generalizes each root file system on a disk. It edits a copy in scratch, and writes that back only if it passes a check. After an
+// error other than ErrUnchanged, the disk is unusable.
+func Disk(ctx context.Context, disk, scratch *os.File, run Tool) error {
+	all, err := extFileSystems(disk)
+	if err != nil {
+		return err
+	}
+	var failed error
+	found := false
+	for _, p := range all {
+		if err := errors.Join(ctx.Err(), scratch.Truncate(0), scratch.Truncate(p.size)); err != nil {
+			return err
+		}
+		if err := copyData(scratch, 0, disk, p); err != nil {
+			return err
+		}
+		isRoot, err := reset(ctx, run)
+		if failed = errors.Join(failed, err); err != nil || !isRoot {
+			continue
+		}
+		if err := unix.Fallocate(int(disk.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, p.start, p.size); err != nil {
+			return fmt.Errorf("clear the partition: %w", err)
+		}
+		if err := copyData(disk, p.start, scratch, extent{0, p.size}); err != nil {
+			return err
+		}
+		found = true
+	}
+	switch {
+	case found:
+		return nil
+	case failed != nil:
+		return fmt.Errorf("%w: %w", ErrUnchanged, failed)
+	}
+	return fmt.Errorf("%w: it has no root file system of the type ext2, ext3 or ext4", ErrUnchanged)
+}
+
+// copyData copies a part of a file, except its holes, to an offset in another.
+func copyData(to *os.File, offset int64, from *os.File, part extent) error {
+	for at := part.start; ; {
+		start, err := from.Seek(at, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) || start >= part.end() {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if at, err = from.Seek(start, unix.SEEK_HOLE); err != nil {
+			return err
+		}
+		if _, err := from.Seek(start, io.SeekStart); err != nil {
+			return err
+		}
+		if _, err := to.Seek(offset+start-part.start, io.SeekStart); err != nil {
+			return err
+		}
+		if _, err := io.CopyN(to, from, min(at, part.end())-start); err != nil { // uses reflinks if it can
+			return err
+		}
+	}
+}
