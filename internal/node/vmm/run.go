@@ -53,6 +53,7 @@ type qemuProcess struct {
 	opened sync.Map
 	agent  agentHealth
 	boot   bootProgress
+	usage  usageHistory
 	// viewers counts the VNC clients so far.
 	viewers atomic.Int64
 }

@@ -63,6 +63,7 @@ func (m *instance) supervise(ctx context.Context, r *qemuProcess) {
 	m.background(func(context.Context) { r.agent.watch(watching, m.probeAgent) })
 	m.background(func(context.Context) { m.learnAddresses(watching, r) })
 	m.background(func(context.Context) { m.watchBoot(watching, r) })
+	m.background(func(context.Context) { m.sampleUsage(watching, r) })
 	for {
 		select {
 		case <-ctx.Done():

@@ -3,6 +3,7 @@ package service
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -152,8 +153,17 @@ func (s *Service) Files(may func(context.Context) bool) http.Handler {
 	serve("POST /vms/{id}/depart", s.depart)
 	serve("POST /vms/{id}/arrive", s.arrive)
 	serve("POST /vms/{id}/screenshot", s.screenshot) // GET would clash with images
+	serve("POST /vms/{id}/usage", s.usage)
 	serve("POST /vms/{id}/ports/{port}", s.port)
 	return mux
+}
+
+func (s *Service) usage(w http.ResponseWriter, r *http.Request) error {
+	samples, err := s.vms.Usage(types.VMID(r.PathValue("id")))
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(samples)
 }
 
 func statusOf(err error) int {
