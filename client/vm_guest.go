@@ -24,7 +24,7 @@ func (c *Client) SetVMPassword(ctx context.Context, ref string, req SetVMPasswor
 	return out, err
 }
 
-// GetVMMetrics returns a VM's current resource use, as its guest agent reports it.
-func (c *Client) GetVMMetrics(ctx context.Context, ref string) (Metric, error) {
-	return get[Metric](ctx, c, vmPath(ref)+"/metrics")
+// GetVMMetrics returns a running VM's resource use in the last hour, oldest first, as its guest agent reported it.
+func (c *Client) GetVMMetrics(ctx context.Context, ref string) ([]Metric, error) {
+	return get[[]Metric](ctx, c, vmPath(ref)+"/metrics")
 }

@@ -48,6 +48,12 @@ func (c *Client) HandOutFile(ctx context.Context, ref, path string, content io.R
 	return out, err
 }
 
+// WithdrawFile stops handing out the files at or below a path. Participants retain the copies that they have.
+func (c *Client) WithdrawFile(ctx context.Context, ref, path string) error {
+	_, err := c.call(ctx, http.MethodDelete, withQuery(workshopPath(ref)+"/work", url.Values{"path": {path}}), nil, nil)
+	return err
+}
+
 // CollectFiles returns a zip archive of a path, with a folder for each participant, or for one if participant is set. It also works after
 // the deadline. The caller closes it.
 func (c *Client) CollectFiles(ctx context.Context, ref, path, participant string) (io.ReadCloser, error) {
@@ -57,4 +63,9 @@ func (c *Client) CollectFiles(ctx context.Context, ref, path, participant string
 // CollectOwnFiles is CollectFiles for the seat whose token is the client's key.
 func (c *Client) CollectOwnFiles(ctx context.Context, id, path string) (io.ReadCloser, error) {
 	return c.stream(ctx, http.MethodGet, withQuery(workshopPath(id)+"/place/work", url.Values{"path": {path}}), nil)
+}
+
+// ReadHandout returns a file that was handed out to the seat whose token is the client's key. The caller closes it.
+func (c *Client) ReadHandout(ctx context.Context, id, path string) (io.ReadCloser, error) {
+	return c.stream(ctx, http.MethodGet, withQuery(workshopPath(id)+"/place/handout", url.Values{"path": {path}}), nil)
 }

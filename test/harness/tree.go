@@ -10,7 +10,7 @@ import (
 
 // tinyPrograms returns the commands in a TinyTree.
 func tinyPrograms() []string {
-	return []string{"bash", "sh", "cat", "head", "sleep", "sync", "rm", "uname", "tail", "sha256sum", "mkdir", "mv"}
+	return []string{"bash", "sh", "cat", "head", "sleep", "sync", "rm", "uname", "tail", "sha256sum", "mkdir", "mv", "chmod"}
 }
 
 // TinyTree creates a root file system with a shell and a few commands, copied from the test host. It is quick to pack as a template.

@@ -41,6 +41,12 @@ func TestWorkshopFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(0, "on joining", "workshop hand-out lab --to work/", filepath.Join(dir, "task.txt"))
+	run(2, "work/task.txt", "workshop hand-out lab --to work", filepath.Join(dir, "task.txt"))
+	emulator.Output(t, dir, "sh", "-c", `printf '#!/bin/sh\necho passed' > check`)
+	run(0, "delivered", "workshop hand-out lab", filepath.Join(dir, "check"))
+	run(0, "passed", "sandbox exec", seat.Machine, "./check")
+	run(0, "check", "workshop withdraw lab check")
+	run(1, "nothing was collected", "workshop collect lab mistyped --to", filepath.Join(dir, "all.zip"))
 	if again, err := alma.RestartOwnSeat(ctx, made.ID); err != nil || again.Machine != seat.Machine || again.State != "running" {
 		t.Fatalf("restart: %+v, %v", again, err)
 	}

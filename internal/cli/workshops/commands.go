@@ -27,7 +27,7 @@ func Commands(a *command.App) []*cobra.Command {
 		Example: "  cloister workshop create python --seats 30 --until 17:00\n" +
 			"  cloister workshop create python --roster class.csv --until 17:00 --instructions task.md\n" +
 			"  cloister workshop show python",
-	}, c.create(), c.list(), c.show(), c.look(), c.handOut(), c.collect(), c.invite(), c.link(), c.change(), c.extend(), c.reset(), c.remove(), c.end())}
+	}, c.create(), c.list(), c.show(), c.look(), c.handOut(), c.withdraw(), c.collect(), c.invite(), c.link(), c.change(), c.extend(), c.reset(), c.remove(), c.end())}
 }
 
 func (wc commands) list() *cobra.Command {

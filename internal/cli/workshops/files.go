@@ -73,6 +73,27 @@ func (wc commands) printDeliveries(all []client.HandOutResult) error {
 	return err
 }
 
+func (wc commands) withdraw() *cobra.Command {
+	return &cobra.Command{
+		Use:               "withdraw NAME PATH",
+		Short:             "Stop handing out a file",
+		Long:              "Stop handing out a file, or all files in a directory. Participants retain the copies that they have.",
+		Example:           "  cloister workshop withdraw python work/data.csv",
+		Args:              command.Exactly(2, "a workshop and a path"),
+		ValidArgsFunction: wc.Complete(1, names),
+		RunE: func(c *cobra.Command, args []string) error {
+			cn, err := wc.Target.Connect()
+			if err != nil {
+				return err
+			}
+			if err := cn.API.WithdrawFile(c.Context(), args[0], args[1]); err != nil {
+				return cn.Check(err)
+			}
+			return wc.Print(map[string]string{"path": args[1]}, func(w io.Writer) { command.Row(w, args[1]) })
+		},
+	}
+}
+
 func (wc commands) collect() *cobra.Command {
 	target, participant := "", ""
 	c := &cobra.Command{
@@ -92,7 +113,7 @@ func (wc commands) collect() *cobra.Command {
 			if err != nil || file == "-" {
 				return err
 			}
-			return wc.printProblems(file)
+			return wc.checkArchive(file)
 		},
 	}
 	c.Flags().StringVar(&target, "to", "", "`file` to create, or - for standard output (default NAME.zip)")
@@ -100,7 +121,8 @@ func (wc commands) collect() *cobra.Command {
 	return c
 }
 
-func (wc commands) printProblems(file string) error {
+// checkArchive prints an archive's problems. It rejects an archive without work, so that a script does not proceed to delete the workshop.
+func (wc commands) checkArchive(file string) error {
 	archive, err := zip.OpenReader(file)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", file, err)
@@ -108,6 +130,9 @@ func (wc commands) printProblems(file string) error {
 	problems, _ := fs.ReadFile(archive, client.CollectProblemsFile) // a complete archive has none
 	for line := range strings.Lines(string(problems)) {
 		wc.Notes("warning: " + strings.TrimSpace(line))
+	}
+	if !slices.ContainsFunc(archive.File, func(f *zip.File) bool { return f.Name != client.CollectProblemsFile }) {
+		return errors.Join(fmt.Errorf("nothing was collected, so %s was deleted", file), archive.Close(), os.Remove(file))
 	}
 	return archive.Close()
 }

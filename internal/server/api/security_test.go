@@ -53,7 +53,7 @@ var effects = map[effect][]string{
 		"GET /v1/vms", "GET /v1/vms/{id}", "GET /v1/vms/{id}/screenshot", "GET /v1/vms/{id}/credentials", "GET /vms/{id}", "GET /v1/images", "GET /v1/images/{id}",
 		"GET /v1/workshops", "GET /v1/workshops/{id}", "GET /v1/workshops/{id}/screens", "GET /v1/workshops/{id}/place", "POST /v1/workshops/roster",
 		"GET /vms", "GET /v1/vms/{id}/metrics", "GET /v1/image-catalog", "POST /v1/workshops/roster/report", "POST /v1/workshops/capacity", "POST /v1/workshops/{id}/preview",
-		"GET /v1/images/{id}/export", "GET /v1/workshops/{id}/place/work", // downloads that the tenant of these tests cannot keep open
+		"GET /v1/images/{id}/export", "GET /v1/workshops/{id}/place/work", "GET /v1/workshops/{id}/place/handout", // downloads that the tenant of these tests cannot keep open
 		"GET /v1/volumes", "GET /v1/volumes/{id}", "GET /volumes", "GET /volumes/{id}", "GET /volumecontent/{id}/dir", "GET /volumecontent/{id}/path", "GET /v1/storage-classes",
 		"GET /v1/networks", "GET /v1/networks/{name}", "GET /v1/snapshots", "GET /snapshots",
 		"GET /v1/builtin-templates", "GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
@@ -85,7 +85,7 @@ var effects = map[effect][]string{
 		"POST /v1/vms/{id}/actions/{action}", "POST /v1/vms/{id}/snapshots/{name}/rollback", "DELETE /v1/vms/{id}/snapshots/{name}", "DELETE /v1/vms/{id}/credentials/{name}", "DELETE /v1/vms/{id}",
 		"POST /vms/{id}/start", "POST /vms/{id}/stop", "DELETE /vms/{id}", "DELETE /v1/images/{id}",
 		"POST /v1/workshops/{id}/link", "POST /v1/workshops/{id}/participants/{participant}/link", "POST /v1/workshops/{id}/participants/{participant}/reset", "POST /v1/workshops/{id}/place/reset",
-		"DELETE /v1/workshops/{id}/participants/{participant}", "DELETE /v1/workshops/{id}",
+		"DELETE /v1/workshops/{id}/participants/{participant}", "DELETE /v1/workshops/{id}", "DELETE /v1/workshops/{id}/work",
 		"DELETE /v1/keys/{id}", "PATCH /api-keys/{id}", "DELETE /api-keys/{id}", "DELETE /v1/own/keys/{id}", "DELETE /access-tokens/{id}",
 		"PUT /v1/users/{name}/role", "PUT /v1/users/{name}/grants/{grant}", "DELETE /v1/users/{name}/grants/{grant}",
 		"PATCH /v1/webhooks/{id}", "DELETE /v1/webhooks/{id}", "POST /v1/webhooks/{id}/test", "POST /v1/webhooks/{id}/deliveries/{delivery}",

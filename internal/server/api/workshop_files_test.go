@@ -58,9 +58,22 @@ func TestHandOutReachesLaterParticipants(t *testing.T) {
 	configure := func(cfg *server.Config) { cfg.ImageDir, cfg.VMs, cfg.DialGuest = dir, noVMs{}, agents.dialer(t) }
 	c := servertest.NewCluster(t, configure)
 	host, made := newWorkshop(t, c, client.CreateWorkshopRequest{Name: "python", People: []client.RosterEntry{{Name: "Ada"}, {Name: "Bob"}}, Deadline: time.Now().Add(time.Hour)})
-	for _, file := range [][2]string{{"denied", "x"}, {"task", "draft"}, {"data", ""}, {"task", "final"}} {
+	for _, file := range [][2]string{{"denied", "x"}, {"./task", "draft"}, {"data", ""}, {"~/task", "final"}, {"work", "typo"}, {"work/key", "42"}} {
 		if got := decode[[]client.HandOutResult](t, host.do("PUT", "/v1/workshops/python/work?path="+file[0], file[1])); len(got) != 2 || !got[0].Pending || got[0].Error != "" {
 			t.Fatalf("hand out %s: %+v", file[0], got)
+		}
+	}
+	for _, step := range []struct {
+		method, path string
+		want         int
+	}{
+		{"PUT", "work", http.StatusBadRequest},
+		{"PUT", "~", http.StatusBadRequest},
+		{"DELETE", "./work/key", http.StatusNoContent},
+		{"DELETE", "work/key", http.StatusNotFound},
+	} {
+		if w := host.do(step.method, "/v1/workshops/python/work?path="+step.path, ""); w.Code != step.want {
+			t.Errorf("%+v: %d %s", step, w.Code, w.Body)
 		}
 	}
 	c.Restart(t, configure)
@@ -95,6 +108,11 @@ func TestHandOutReachesLaterParticipants(t *testing.T) {
 	wantFiles("after a slow boot", bob, "final")
 	wantFiles("after returning", join(0), "solved")
 	own := &caller{handler: c.Handler(), key: ada.Token}
+	for path, want := range map[string]int{"./task": http.StatusOK, "work/key": http.StatusNotFound} {
+		if w := own.do("GET", "/v1/workshops/"+made.ID+"/place/handout?path="+path, ""); w.Code != want || want == http.StatusOK && w.Body.String() != "final" {
+			t.Errorf("read %s: %d %s", path, w.Code, w.Body)
+		}
+	}
 	wantFiles("after a reset", decode[client.WorkshopSeat](t, own.do("POST", "/v1/workshops/"+made.ID+"/place/reset", "")), "final")
 	if w := host.do("DELETE", "/v1/workshops/python", ""); w.Code != http.StatusNoContent {
 		t.Fatalf("%d %s", w.Code, w.Body)

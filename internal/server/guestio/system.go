@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -11,40 +12,31 @@ import (
 	"unicode"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
-// Usage is a guest's own view of its resource use. Sizes are in bytes.
-type Usage struct {
-	CPUCount    int64   `json:"cpu_count"`
-	CPUPercent  float64 `json:"cpu_used_pct"`
-	MemoryTotal int64   `json:"mem_total"`
-	MemoryUsed  int64   `json:"mem_used"`
-	MemoryCache int64   `json:"mem_cache"`
-	DiskTotal   int64   `json:"disk_total"`
-	DiskUsed    int64   `json:"disk_used"`
-}
-
-// systemTimeout limits a request for usage, and a password change.
+// systemTimeout limits a request for usage, and a short command.
 const systemTimeout = time.Minute
 
 // Usage returns the guest's current resource use.
-func (g *Guest) Usage(ctx context.Context) (Usage, error) {
+func (g *Guest) Usage(ctx context.Context) (types.VMUsage, error) {
 	ctx, cancel := context.WithTimeout(ctx, systemTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, agentURL+"/metrics", http.NoBody)
 	if err != nil {
-		return Usage{}, err
+		return types.VMUsage{}, err
 	}
 	resp, err := g.send(r)
 	if err != nil {
-		return Usage{}, err
+		return types.VMUsage{}, err
 	}
 	defer func() { _ = resp.Body.Close() }() // only read
-	var u Usage
+	var u types.VMUsage
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBody)).Decode(&u); err != nil {
-		return Usage{}, g.wrapError(err)
+		return types.VMUsage{}, g.wrapError(err)
 	}
+	u.Time = time.Now()
 	return u, nil
 }
 
@@ -56,12 +48,22 @@ func (g *Guest) SetPassword(ctx context.Context, user, password string) error {
 	if len(password) > maxPassword || strings.ContainsFunc(password, unicode.IsControl) {
 		return errdefs.Invalidf("password: must be at most %d bytes, without control characters", maxPassword)
 	}
-	ctx, cancel := context.WithTimeout(ctx, systemTimeout)
-	defer cancel()
-	stream, err := g.process.Start(ctx, &process.StartRequest{Process: &process.ProcessConfig{
+	return g.run(ctx, "set the password of "+user+": chpasswd", &process.ProcessConfig{
 		Cmd: "/bin/sh", Args: []string{"-c", `printf '%s\n' "$ENTRY" | PATH=$PATH:/usr/sbin:/sbin chpasswd`},
 		Envs: map[string]string{"ENTRY": user + ":" + password}, // other users could read an argument
-	}})
+	})
+}
+
+// MakeExecutable sets a file's execute permissions. A relative path starts at the home directory. Errors: ErrConflict if chmod fails.
+func (g *Guest) MakeExecutable(ctx context.Context, file string) error {
+	return g.run(ctx, "make "+file+" executable: chmod", &process.ProcessConfig{Cmd: "/bin/sh", Args: []string{"-c", `cd; chmod +x -- "$0"`, file}})
+}
+
+// run runs a command to completion. what names it in an error.
+func (g *Guest) run(ctx context.Context, what string, command *process.ProcessConfig) error {
+	ctx, cancel := context.WithTimeout(ctx, systemTimeout)
+	defer cancel()
+	stream, err := g.process.Start(ctx, &process.StartRequest{Process: command})
 	if err != nil {
 		return g.wrapError(err)
 	}
@@ -72,7 +74,7 @@ func (g *Guest) SetPassword(ctx context.Context, user, password string) error {
 		case end.GetExitCode() == 0:
 			return nil
 		default:
-			return errdefs.Conflictf("set the password of %s: chpasswd exited with status %d", user, end.GetExitCode())
+			return &agentError{kind: errdefs.ErrConflict, text: fmt.Sprintf("%s exited with status %d", what, end.GetExitCode())}
 		}
 	}
 	return g.wrapError(cmp.Or(stream.Err(), io.ErrUnexpectedEOF))

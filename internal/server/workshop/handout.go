@@ -1,10 +1,13 @@
 package workshop
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"log/slog"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -25,13 +28,14 @@ const (
 
 // HandOut writes a file to the machine of every participant, and stores it for the machines that are created later. The Delivery of a
 // participant without a machine has no error. Errors: ErrNotFound, ErrInvalid, ErrExhausted.
-func (ws *Manager) HandOut(ctx context.Context, ref, path string, content io.Reader) ([]Delivery, error) {
+func (ws *Manager) HandOut(ctx context.Context, ref, target string, content io.Reader) ([]Delivery, error) {
 	w, err := ws.Get(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
-	if path == "" || strings.HasSuffix(path, "/") || len(path) > maxPath {
-		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md, of at most %d bytes", path, maxPath)
+	file := types.WorkshopFile{Path: cleanPath(target)}
+	if file.Path == "." || file.Path == "~" || strings.HasSuffix(target, "/") || len(target) > maxPath {
+		return nil, errdefs.Invalidf("path %.200q: expected the path of a file, such as task.md, of at most %d bytes", target, maxPath)
 	}
 	ctx = types.InProject(ctx, w.Project)
 	release, err := ws.uploads.Acquire(ctx, w.Project)
@@ -39,7 +43,6 @@ func (ws *Manager) HandOut(ctx context.Context, ref, path string, content io.Rea
 		return nil, errdefs.Unavailablef("timed out waiting for another upload in project %s", w.Project)
 	}
 	defer release()
-	file := types.WorkshopFile{Path: path}
 	if err := ws.storeFile(ctx, &w, &file, content); err != nil {
 		return nil, err
 	}
@@ -58,6 +61,52 @@ func (ws *Manager) HandOut(ctx context.Context, ref, path string, content io.Rea
 	return all, nil
 }
 
+// Withdraw deletes the stored files at or below a path. Participants retain the copies that they have. Errors: ErrNotFound.
+func (ws *Manager) Withdraw(ctx context.Context, ref, target string) error {
+	w, err := ws.Get(ctx, ref)
+	if err != nil {
+		return err
+	}
+	var before []types.WorkshopFile
+	err = ws.update(types.InProject(ctx, w.Project), &w, func(w *types.Workshop) error {
+		before = w.Files
+		w.Files = slices.DeleteFunc(slices.Clone(before), func(f types.WorkshopFile) bool { return within(f.Path, cleanPath(target)) })
+		if len(w.Files) < len(before) {
+			return nil
+		}
+		paths := make([]string, len(before))
+		for i, f := range before {
+			paths[i] = f.Path
+		}
+		return errdefs.NotFoundf("workshop %s has no file %.200q; its files: %.1000s", w.Name, target, cmp.Or(strings.Join(paths, ", "), "none"))
+	})
+	if err != nil {
+		return err
+	}
+	return ws.deleteUnused(before)
+}
+
+// OpenFile returns the content of a file that was handed out. Errors: ErrNotFound.
+func (ws *Manager) OpenFile(w *types.Workshop, target string) (io.ReadCloser, error) {
+	for _, f := range w.Files {
+		if f.Path == cleanPath(target) {
+			return ws.cfg.Files.Open(f.Digest)
+		}
+	}
+	return nil, errdefs.NotFoundf("workshop %s has no file %.200q", w.Name, target)
+}
+
+// cleanPath returns one spelling for task.md, ./task.md and ~/task.md.
+func cleanPath(file string) string {
+	if rest, ok := strings.CutPrefix(file, "~/"); ok {
+		file = "./" + rest
+	}
+	return path.Clean(file)
+}
+
+// within reports whether file is dir or is below it.
+func within(file, dir string) bool { return strings.HasPrefix(file+"/", dir+"/") }
+
 // storeFile adds a file to a workshop, and deletes the one that it replaces. It sets the file's digest and size.
 func (ws *Manager) storeFile(ctx context.Context, w *types.Workshop, file *types.WorkshopFile, content io.Reader) error {
 	var before []types.WorkshopFile
@@ -67,7 +116,12 @@ func (ws *Manager) storeFile(ctx context.Context, w *types.Workshop, file *types
 		}
 		return ws.update(ctx, w, func(w *types.Workshop) error {
 			before = w.Files
-			w.Files = append(slices.DeleteFunc(slices.Clone(before), func(f types.WorkshopFile) bool { return f.Path == file.Path }), *file)
+			// A file in the place of a parent directory would block the new one, so it is replaced too.
+			others := slices.DeleteFunc(slices.Clone(before), func(f types.WorkshopFile) bool { return within(file.Path, f.Path) })
+			if i := slices.IndexFunc(others, func(f types.WorkshopFile) bool { return within(f.Path, file.Path) }); i >= 0 {
+				return errdefs.Invalidf("path %q is the directory of %s; add a slash and the file's name", file.Path, others[i].Path)
+			}
+			w.Files = slices.Concat(others, []types.WorkshopFile{*file})
 			if len(w.Files) > maxFiles {
 				return errdefs.Invalidf("workshop %s has reached the limit of %d files; replace one of them with an archive", w.Name, maxFiles)
 			}
@@ -104,7 +158,17 @@ func (ws *Manager) writeFile(ctx context.Context, g *guestio.Guest, f types.Work
 	defer func() { _ = content.Close() }() // only read
 	ctx, cancel := context.WithTimeout(ctx, guestTimeout)
 	defer cancel()
-	return g.Write(ctx, f.Path, content, f.Bytes)
+	// Browsers and Windows report no file modes, so the content identifies a program.
+	buffered := bufio.NewReader(content)
+	magic, err := buffered.Peek(4)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	isProgram := strings.HasPrefix(string(magic), "#!") || string(magic) == "\x7fELF"
+	if err := g.Write(ctx, f.Path, buffered, f.Bytes); err != nil || !isProgram {
+		return err
+	}
+	return g.MakeExecutable(ctx, f.Path)
 }
 
 // writeMissing writes all files of a workshop to a machine that needs them. It skips a file for which a retry would not help.

@@ -50,6 +50,8 @@ async function prepareImage(page: Page) {
     await expect(page.locator('#page')).toContainText(text)
     await checkAppearance(page, `class-vm-${name.toLowerCase()}`)
   }
+  const samples = async () => (await (await page.request.get('/v1/vms/gold/metrics')).json()).length
+  await expect.poll(samples, boot).toBeGreaterThan(1) // the node has a history
   await press(page, 'Stop')
   await tab(page, 'Snapshots')
   await press(page, 'Roll back') // restores course.txt, if the live snapshot has flushed it
@@ -64,7 +66,7 @@ async function invite(page: Page): Promise<string[]> {
   const dialog = page.getByRole('dialog')
   await go(page, 'workshops?new=one')
   await dialog.getByLabel('Image or template').selectOption('image course')
-  const fields = { Title: 'Linux <101>', vCPUs: '1', Memory: '256MiB', Instructions: '# Task\n\n```\ncat work/task.txt\n```' }
+  const fields = { Title: 'Linux <101>', vCPUs: '1', Memory: '256MiB', Instructions: '# Task\n\n```\ncat work/task.txt\n```\n\n![Plan](<a+b plan.png>)' }
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value)
   await dialog.getByLabel('Import CSV').setInputFiles('../../internal/server/workshop/roster/testdata/class.xlsx')
   await expect(dialog).toContainText('Columns ignored: "Nr."')
@@ -81,11 +83,16 @@ test('a class on VMs: prepare, save as an image, invite from a spreadsheet, work
   const dialog = page.getByRole('dialog')
   await prepareImage(page)
   const [almaLink = '', lukaszLink = ''] = await invite(page)
+  await press(page, 'Hand out')
+  await dialog.locator('input[type=file]').setInputFiles({ name: 'a+b plan.png', mimeType: 'image/png', buffer: await page.screenshot() })
+  await press(dialog, 'Hand out')
+  await expect(dialog).toBeHidden()
   const [alma, lukasz] = [await visitor(browser), await visitor(browser)]
   await Promise.all([alma.goto(almaLink), lukasz.goto(lukaszLink)])
   for (const one of [alma, lukasz]) await expect(one.getByRole('button', { name: 'Type password' })).toBeVisible(boot)
   await expect(alma.getByRole('heading', { name: 'Linux <101>' })).toBeVisible()
   await expect(alma.getByRole('button', { name: 'Copy code' })).toBeVisible()
+  await expect(alma.getByAltText('Plan')).not.toHaveJSProperty('naturalWidth', 0)
   await checkAppearance(alma, 'class-participant')
 
   await press(page, 'Hand out')
@@ -94,6 +101,11 @@ test('a class on VMs: prepare, save as an image, invite from a spreadsheet, work
   await checkAppearance(page, 'class-hand-out')
   await press(dialog, 'Hand out')
   await expect(page.getByText('Delivered to 2 of 2')).toBeVisible(boot)
+  await more(page, 'Withdraw a file')
+  await dialog.getByLabel('Path').fill('work/task.txt')
+  await checkAppearance(page, 'class-withdraw')
+  await press(dialog, 'Withdraw a file')
+  await expect(page.getByText('File withdrawn')).toBeVisible()
 
   await tab(lukasz, 'Files')
   await expect(row(lukasz, 'work')).toBeVisible()

@@ -105,3 +105,13 @@ test('vms: recovers one orphan and deletes another', async ({ page }) => {
   await expect(page.getByText(/^Orphaned/)).toBeHidden()
   expect(changes).toEqual(['POST /v1/orphans/vms/vm-lost/recover {"name":"found"}', 'DELETE /v1/orphans/vms/vm-junk '])
 })
+
+test('vms: lists numbered names in numeric order', async ({ page }) => {
+  await page.route('**/v1/vms', async route => {
+    const [vm] = await (await route.fetch()).json()
+    await route.fulfill({ json: ['lab-10', 'lab-2'].map(name => ({ ...vm, id: name, name })) })
+  })
+  await page.goto('vms')
+  await expect(row(page, 'lab-')).toContainText(['lab-2', 'lab-10'])
+  await page.unrouteAll({ behavior: 'ignoreErrors' })
+})

@@ -69,9 +69,12 @@ export const templates = queryOptions({
 /** No event reports the end of a boot, so a VM is polled until then. */
 const settling = (vm?: Schema<'VM'>) => vm?.readiness === 'booting' || vm?.state === 'stopping'
 
+const byName = (all: Schema<'VM'>[]) => all.toSorted((a, b) => a.name.localeCompare(b.name, undefined, { numeric: true }))
+
 export const vms = queryOptions({
   queryKey: ['vms'],
   queryFn: ({ signal }) => unwrap(api.GET('/v1/vms', { signal })),
+  select: byName,
   refetchInterval: ({ state }) => (state.data?.some(settling) || isTransient(state.error)) && 5000,
 })
 

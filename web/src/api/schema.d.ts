@@ -2148,7 +2148,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Get a VM's current resource use from its guest agent. */
+        /** List a running VM's resource use in the last hour, oldest first, as its guest agent reported it. */
         get: operations["getVMMetrics"];
         put?: never;
         post?: never;
@@ -2802,6 +2802,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/workshops/{id}/place/handout": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Download a file that was handed out to the calling participant, such as an image in the instructions. */
+        get: operations["readHandout"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/workshops/{id}/place/reset": {
         parameters: {
             query?: never;
@@ -2905,7 +2922,8 @@ export interface paths {
         /** Write a file to the sandbox or VM of every participant, including those who join later. */
         put: operations["handOutFile"];
         post?: never;
-        delete?: never;
+        /** Stop handing out a file. Participants retain the copies that they have. */
+        delete: operations["withdrawFile"];
         options?: never;
         head?: never;
         patch?: never;
@@ -10160,7 +10178,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
-                    "application/json": components["schemas"]["Metric"];
+                    "application/json": components["schemas"]["Metric"][];
                 };
             };
             401: components["responses"]["Unauthorized"];
@@ -11507,6 +11525,39 @@ export interface operations {
             404: components["responses"]["NotFound"];
         };
     };
+    readHandout: {
+        parameters: {
+            query: {
+                /** @description Path to which the file was handed out. */
+                path: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
     resetOwnPlace: {
         parameters: {
             query?: never;
@@ -11730,6 +11781,37 @@ export interface operations {
                 content: {
                     "application/json": components["schemas"]["HandOutResult"][];
                 };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    withdrawFile: {
+        parameters: {
+            query: {
+                /** @description Path of the file, or of a directory of files. */
+                path: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Workshop name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
             };
             400: components["responses"]["BadRequest"];
             401: components["responses"]["Unauthorized"];

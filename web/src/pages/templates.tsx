@@ -81,7 +81,14 @@ export function Templates() {
           </>
         )
       }
-      empty={<Empty title={t.templates.none} hint={t.templates.noneHint} command="cloister template build . --name app" />}
+      empty={
+        <Empty
+          title={t.templates.none}
+          hint={t.templates.noneHint}
+          command="cloister template build . --name app"
+          create={can.use && t.templates.create}
+        />
+      }
     >
       {search.new && (
         <Suspense>

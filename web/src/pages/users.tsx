@@ -91,7 +91,12 @@ export function Users() {
         />
       )}
       empty={
-        <Empty title={t.users.none} hint={t.users.noneHint} command="cloister user create ada --role member --project course" />
+        <Empty
+          title={t.users.none}
+          hint={t.users.noneHint}
+          command="cloister user create ada --role member --project course"
+          create={can.adminCluster && t.users.create}
+        />
       }
     >
       {search.new === 'list' && <InviteAll close={() => open(undefined)} created={setLinks} />}

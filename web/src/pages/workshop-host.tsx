@@ -23,7 +23,7 @@ import { instructionsField } from './workshop/instructions'
 import { Invite, Links } from './workshop/links'
 import { nameOf } from './workshop/name'
 import { WorkshopScreens } from './workshop/screens'
-import { Collect, HandOut } from './workshop/transfer'
+import { Collect, HandOut, Withdraw } from './workshop/transfer'
 import { sourceOf } from './workshops'
 import '../styles/workshop.css'
 
@@ -35,6 +35,7 @@ export function WorkshopHost() {
   const { id } = useParams({ strict: false }) as { id: string }
   const found = useQuery({ ...workshopQuery(id), refetchInterval: 5000 })
   const can = usePermissions()
+  const [open, setOpen] = useState<Dialog>()
   const list = usePageSearch().tab === 'list'
   const now = useNow()
   const item = found.data
@@ -50,7 +51,7 @@ export function WorkshopHost() {
       title={item.title || item.name}
       from={<Link to="/workshops">{t.workshops.title}</Link>}
       beside={<span className="soft cut">{sourceOf(item)}</span>}
-      actions={can.use && <Actions workshop={item} />}
+      actions={can.use && <Actions workshop={item} open={open} setOpen={setOpen} />}
       below={
         <>
           <Choices
@@ -71,7 +72,9 @@ export function WorkshopHost() {
     >
       <End workshop={item} canExtend={can.use} />
       {!item.participants?.length ? (
-        <Empty title={t.workshops.noParticipants} hint={item.open ? t.workshops.noParticipantsHint : undefined} />
+        <Empty title={t.workshops.noParticipants} hint={item.open ? t.workshops.noParticipantsHint : undefined}>
+          {can.use && <Button onClick={() => setOpen('invite')}>{t.workshops.invite}</Button>}
+        </Empty>
       ) : list || !can.use ? (
         <Table
           name={t.workshops.participant}
@@ -150,9 +153,10 @@ function End({ workshop, canExtend }: { workshop: Workshop; canExtend: boolean }
   )
 }
 
-function Actions({ workshop }: { workshop: Workshop }) {
+type Dialog = 'invite' | 'change' | 'deadline' | 'handOut' | 'withdraw' | 'collect'
+
+function Actions({ workshop, open, setOpen }: { workshop: Workshop; open?: Dialog; setOpen: (dialog?: Dialog) => void }) {
   const navigate = useNavigate()
-  const [open, setOpen] = useState<'invite' | 'change' | 'deadline' | 'handOut' | 'collect'>()
   const [created, setCreated] = useState<Schema<'Invitation'>[]>()
   const at = { params: { path: { id: workshop.id } }, ...forProject(workshop) }
   const close = () => setOpen(undefined)
@@ -194,12 +198,14 @@ function Actions({ workshop }: { workshop: Workshop }) {
           <Menu.Item onClick={() => setOpen('deadline')}>{t.workshops.changeDeadline}</Menu.Item>
           <Menu.Item onClick={() => void relink()}>{t.workshops.linkForAll}</Menu.Item>
           <Menu.Item onClick={() => setOpen('change')}>{t.workshops.change}</Menu.Item>
+          <Menu.Item onClick={() => setOpen('withdraw')}>{t.workshops.withdraw}</Menu.Item>
           <Menu.Item onClick={end}>{t.workshops.delete}</Menu.Item>
         </Menu.Dropdown>
       </Menu>
       {open === 'invite' && <Invite workshop={workshop} created={setCreated} close={close} />}
       {open === 'change' && <Change workshop={workshop} close={close} />}
       {open === 'deadline' && <Deadline workshop={workshop} close={close} />}
+      {open === 'withdraw' && <Withdraw workshop={workshop} close={close} />}
       {open === 'handOut' && <HandOut workshop={workshop} close={close} />}
       {open === 'collect' && <Collect workshop={workshop} close={close} />}
       {created && (

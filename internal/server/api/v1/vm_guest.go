@@ -3,7 +3,6 @@ package v1
 import (
 	"cmp"
 	"net/http"
-	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -27,8 +26,8 @@ func vmGuestRoutes(s *server.Server) []httpio.Route {
 	return httpio.Group("VM access", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/vms/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject,
-			ID: "getVMMetrics", Summary: "Get a VM's current resource use from its guest agent.",
-			Params: params, Responses: httpio.OK[client.Metric](), Errors: []int{404, 409, 503},
+			ID: "getVMMetrics", Summary: "List a running VM's resource use in the last hour, oldest first, as its guest agent reported it.",
+			Params: params, Responses: httpio.OK[[]client.Metric](), Errors: []int{404, 409, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/vms/{id}/password", Handle: h.setPassword, Permission: rbac.UseProject,
@@ -51,19 +50,30 @@ func (h *vmGuestHandler) open(r *http.Request) (vms.VM, *guestio.Guest, error) {
 }
 
 func (h *vmGuestHandler) metrics(w http.ResponseWriter, r *http.Request) error {
-	_, g, err := h.open(r)
+	v, g, err := h.open(r)
 	if err != nil {
 		return err
 	}
 	defer g.Close()
-	u, err := g.Usage(r.Context())
+	samples, err := h.vms.UsageHistory(r.Context(), &v.VM)
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, client.Metric{
-		Time: time.Now().UTC(), CPUCount: u.CPUCount, CPUUsedPercent: u.CPUPercent * float64(u.CPUCount), MemoryUsedBytes: u.MemoryUsed, MemoryTotalBytes: u.MemoryTotal,
+	if len(samples) == 0 {
+		now, err := g.Usage(r.Context())
+		if err != nil {
+			return err
+		}
+		samples = append(samples, now)
+	}
+	return httpio.JSON(w, http.StatusOK, each(samples, vmMetric))
+}
+
+func vmMetric(u types.VMUsage) client.Metric {
+	return client.Metric{
+		Time: u.Time.UTC(), CPUCount: u.CPUCount, CPUUsedPercent: u.CPUPercent * float64(u.CPUCount), MemoryUsedBytes: u.MemoryUsed, MemoryTotalBytes: u.MemoryTotal,
 		MemoryCacheBytes: u.MemoryCache, DiskUsedBytes: u.DiskUsed, DiskTotalBytes: u.DiskTotal,
-	})
+	}
 }
 
 func (h *vmGuestHandler) setPassword(w http.ResponseWriter, r *http.Request) error {

@@ -86,6 +86,12 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			Request: httpio.RawBody().OrEmpty(), Responses: httpio.OK[[]client.HandOutResult](), Errors: []int{400, 404},
 		},
 		{
+			Method: "DELETE", Path: "/v1/workshops/{id}/work", Handle: h.withdraw, Permission: rbac.UseProject,
+			ID: "withdrawFile", Summary: "Stop handing out a file. Participants retain the copies that they have.",
+			Params:    []httpio.Param{workshopParam, httpio.QueryParam[string]("path", "Path of the file, or of a directory of files.").Require()},
+			Responses: httpio.NoContent(), Errors: []int{400, 404},
+		},
+		{
 			Method: "GET", Path: "/v1/workshops/{id}/work", Handle: h.collect, Permission: rbac.UseProject, Flags: httpio.Interactive,
 			ID: "collectFiles", Summary: "Download a path from all participants as a zip archive with a folder for each.",
 			Description: "After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.",
@@ -160,6 +166,12 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			ID: "getOwnPlace", Summary: "Get the calling participant's seat.",
 			Params:    []httpio.Param{workshopIDParam},
 			Responses: httpio.OK[client.WorkshopSeat](), Errors: []int{404},
+		},
+		{
+			Method: "GET", Path: "/v1/workshops/{id}/place/handout", Handle: h.readHandout, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop | httpio.Streams,
+			ID: "readHandout", Summary: "Download a file that was handed out to the calling participant, such as an image in the instructions.",
+			Params:    []httpio.Param{workshopIDParam, httpio.QueryParam[string]("path", "Path to which the file was handed out.").Require()},
+			Responses: httpio.Raw("application/octet-stream"), Errors: []int{400, 404},
 		},
 		{
 			Method: "GET", Path: "/v1/workshops/{id}/place/work", Handle: h.collectOwn, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop | httpio.Interactive,

@@ -3,6 +3,7 @@ package v1
 import (
 	"cmp"
 	"net/http"
+	"path"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -26,6 +27,32 @@ func (h *workshopHandler) handOut(w http.ResponseWriter, r *http.Request) error 
 		}
 		return out
 	}))
+}
+
+func (h *workshopHandler) withdraw(w http.ResponseWriter, r *http.Request) error {
+	q, err := httpio.Query(r)
+	if err != nil {
+		return err
+	}
+	if err := h.workshops.Withdraw(r.Context(), r.PathValue("id"), q.Get("path")); err != nil {
+		return err
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+func (h *workshopHandler) readHandout(w http.ResponseWriter, r *http.Request) error {
+	seat, err := h.callerSeat(r)
+	q, invalid := httpio.Query(r)
+	if err := cmp.Or(err, invalid); err != nil {
+		return err
+	}
+	content, err := h.workshops.OpenFile(&seat.Workshop, q.Get("path"))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = content.Close() }() // only read
+	return sendFile(w, r, path.Base(q.Get("path")), content)
 }
 
 func (h *workshopHandler) collect(w http.ResponseWriter, r *http.Request) error {

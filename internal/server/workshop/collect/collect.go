@@ -6,6 +6,7 @@ package collect
 
 import (
 	"archive/zip"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ func (a *Archive) Report(folder string, err error) {
 // Close adds the list of problems, if there are any, and completes the archive.
 func (a *Archive) Close() error {
 	var lines []string
-	for _, folder := range slices.Sorted(maps.Keys(a.problems)) {
+	for _, folder := range slices.SortedFunc(maps.Keys(a.problems), byNumber) {
 		lines = append(lines, a.problems[folder]...)
 	}
 	if len(lines) > 0 {
@@ -75,6 +76,12 @@ func (a *Archive) Close() error {
 		}
 	}
 	return a.out.Close()
+}
+
+// byNumber orders folders by the number that they start with.
+func byNumber(a, b string) int {
+	digits := func(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
+	return cmp.Or(digits(a)-digits(b), strings.Compare(a, b))
 }
 
 // Add copies a file, or the content of a directory, into a folder. It reports what it cannot copy, and continues.

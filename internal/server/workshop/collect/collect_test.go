@@ -88,3 +88,14 @@ func FuzzSafeName(f *testing.F) {
 		}
 	})
 }
+
+func TestProblemsAreInParticipantOrder(t *testing.T) {
+	var out bytes.Buffer
+	a := New(&out)
+	for _, folder := range []string{"10 Ada", "2 Zoe", "1"} {
+		a.Report(folder, io.EOF)
+	}
+	if err := a.Close(); err != nil || !strings.Contains(out.String(), "1: EOF\n2 Zoe: EOF\n10 Ada: EOF\n") { // the list is not compressed
+		t.Errorf("%q, %v", out.String(), err)
+	}
+}

@@ -69,11 +69,11 @@ export function Environment({ seat }: { seat: Seat }) {
           </Empty>
         ) : (
           <div className="bench">
-            {task && wide && <Task text={seat.instructions ?? ''} />}
+            {task && wide && <Task seat={seat} />}
             <div className="machine">
               <Tabs name={seat.workshop} chosen={chosen} of={of} />
               <Suspense fallback={<Skeleton />}>
-                {chosen === 'task' ? <Task text={seat.instructions ?? ''} /> : <Part seat={seat} chosen={chosen} />}
+                {chosen === 'task' ? <Task seat={seat} /> : <Part seat={seat} chosen={chosen} />}
               </Suspense>
             </div>
           </div>
@@ -106,12 +106,12 @@ function take(next: Seat) {
 /** Returns how long environments are retained after the deadline, in seconds. */
 const retention = (seat: Seat) => (new Date(seat.delete_at).getTime() - new Date(seat.deadline).getTime()) / 1000
 
-function Task({ text }: { text: string }) {
+function Task({ seat }: { seat: Seat }) {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: must be focusable for keyboard scrolling
     <article className="task" tabIndex={0} aria-label={t.workshop.tabs.task}>
       <Suspense fallback={<Skeleton />}>
-        <Markdown text={text} />
+        <Markdown text={seat.instructions ?? ''} workshop={seat.workshop_id} />
       </Suspense>
     </article>
   )

@@ -1,5 +1,5 @@
 import { useRef, useState } from 'react'
-import { apiUrl, put, type Schema } from '../../api/client'
+import { api, apiUrl, forProject, put, type Schema, unwrap } from '../../api/client'
 import { InfoDialog } from '../../parts/dialog'
 import { Form } from '../../parts/form'
 import { flag, shell } from '../../parts/format'
@@ -53,6 +53,28 @@ export function HandOut({ workshop, close }: Props) {
         setMissed(failed)
         return failed.length > 0 && 'stay'
       }}
+      close={close}
+    />
+  )
+}
+
+export function Withdraw({ workshop, close }: Props) {
+  return (
+    <Form
+      title={t.workshops.withdraw}
+      text={t.workshops.withdrawText}
+      verb={t.workshops.withdraw}
+      fields={[{ name: 'path', label: t.workshops.path, hint: t.workshops.pathHint, required: true }]}
+      command={values => shell`cloister workshop withdraw ${workshop.name} ${values.path || 'PATH'}`}
+      run={({ path = '' }) =>
+        unwrap(
+          api.DELETE('/v1/workshops/{id}/work', {
+            params: { path: { id: workshop.id }, query: { path } },
+            ...forProject(workshop),
+          }),
+        )
+      }
+      done={t.workshops.withdrawn}
       close={close}
     />
   )

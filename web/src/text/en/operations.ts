@@ -54,6 +54,7 @@ export const operations = {
     terminal: 'Opened a terminal in',
     test: 'Tested',
     timeout: 'Changed the timeout of',
+    'DELETE work': 'Withdrew a file from',
     'GET work': 'Collected files from',
     'PUT work': 'Handed out a file in',
     'PUT files': 'Wrote a file in',

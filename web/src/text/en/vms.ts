@@ -90,7 +90,7 @@ export const vms = {
   noAgent: 'This VM has no guest agent',
   noAgentHint: 'Use the Console tab. Images with cloud-init start the agent automatically.',
   startAgent: 'In other Linux images, start it after each boot:',
-  metricsHint: 'Measured in the guest since you opened this tab.',
+  metricsHint: 'Up to the last hour, measured in the guest.',
   noEvents: 'No recent events',
   id: 'ID',
   address: 'Address',
