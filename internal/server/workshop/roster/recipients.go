@@ -13,9 +13,10 @@ func recipients(text string, report *Report) []row {
 	var rows []row
 	shared := false
 	for i, line := range strings.Split(text, "\n") {
+		alone := strings.Count(line, "@") == 1
 		for rest := strings.TrimSpace(line); rest != ""; {
 			m := recipient.FindStringSubmatch(rest)
-			if m == nil || strings.Contains(m[3], ",") && strings.Count(line, "@") == 1 { // that comma may separate columns
+			if m == nil || strings.Contains(m[3], ",") && alone { // that comma may separate columns
 				return nil
 			}
 			cell := m[1] + m[4]
