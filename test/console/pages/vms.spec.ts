@@ -66,6 +66,7 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await page.keyboard.type('hello')
   await expect(page.locator('.xterm-rows')).toContainText('hello') // the guest echoes its input
   await page.getByRole('button', { name: 'More' }).click()
+  await expect(page.getByRole('menuitem', { name: 'Move to another node' })).toBeEnabled() // while it runs
   await page.getByRole('menuitem', { name: 'Force stop' }).click()
   await dialog.getByRole('button', { name: 'Force stop' }).click()
   await expect(page.getByText('This VM is not running')).toBeVisible()
