@@ -78,6 +78,10 @@ func editFile(ctx context.Context, g *clientconn.Guest, in editInput, out *resul
 	if err != nil {
 		return err
 	}
+	if n := bytes.Count(data, []byte("\r\n")); n > 0 && n == bytes.Count(data, []byte("\n")) { // models write Unix line endings
+		crlf := strings.NewReplacer("\r\n", "\r\n", "\n", "\r\n")
+		in.Old, in.New = crlf.Replace(in.Old), crlf.Replace(in.New)
+	}
 	if n := bytes.Count(data, []byte(in.Old)); n != 1 {
 		return fmt.Errorf("old_text occurs %d times in %s: expected exactly once", n, in.Path)
 	}

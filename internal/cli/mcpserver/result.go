@@ -46,6 +46,9 @@ func (r *result) finish(err error) *mcp.CallToolResult {
 	if r.omitted > 0 {
 		text += fmt.Sprintf("\n[%d bytes omitted]\n", r.omitted)
 	}
+	if text == "" && len(r.images) > 0 {
+		return &mcp.CallToolResult{Content: r.images}
+	}
 	text = cmp.Or(text+string(r.tail), "(no output)")
 	return &mcp.CallToolResult{IsError: err != nil, Content: append([]mcp.Content{&mcp.TextContent{Text: text}}, r.images...)}
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -22,15 +23,18 @@ const interpreterPort = 49999
 // maxCellResponse limits what is read from a sandbox for one cell.
 const maxCellResponse = 128 << 20
 
+// defaultTimeout is below the minute after which most clients abandon a call, so that the agent gets the output so far.
+const defaultTimeout = 50 * time.Second
+
 func withTimeout(ctx context.Context, seconds uint16) (context.Context, context.CancelFunc) {
-	d := cmp.Or(time.Duration(seconds)*time.Second, time.Minute)
+	d := cmp.Or(time.Duration(seconds)*time.Second, defaultTimeout)
 	return context.WithTimeoutCause(ctx, d, fmt.Errorf("timed out after %v; raise timeout_seconds", d))
 }
 
 type commandInput struct {
 	Target
 	Command    string `json:"command"`
-	Timeout    uint16 `json:"timeout_seconds,omitempty" jsonschema:"default: 60"`
+	Timeout    uint16 `json:"timeout_seconds,omitempty" jsonschema:"default: 50"`
 	Background bool   `json:"background,omitempty" jsonschema:"return immediately with the process ID and a log file"`
 }
 
@@ -40,6 +44,8 @@ func runCommand(ctx context.Context, g *clientconn.Guest, in commandInput, out *
 	args := []string{"-l", "-c", in.Command}
 	if in.Background {
 		args = []string{"-c", `set -m; log=/tmp/command-$$.log; /bin/bash -l -c "$0" >$log 2>&1 & echo "process $! writes to $log"`, in.Command}
+	} else if startsJob.MatchString(in.Command) {
+		args = []string{"-c", withJobs, in.Command}
 	}
 	err := g.Run(ctx, &process.StartRequest{Process: &process.ProcessConfig{Cmd: "/bin/bash", Args: args}, Stdin: new(false)}, nil, out, out)
 	if exit, ok := errors.AsType[*clientconn.ExitError](err); ok && exit.Reason != "" {
@@ -48,11 +54,20 @@ func runCommand(ctx context.Context, g *clientconn.Guest, in commandInput, out *
 	return cmp.Or(context.Cause(ctx), err)
 }
 
+// startsJob matches the shell's operator &. A match inside quotes does no harm.
+var startsJob = regexp.MustCompile(`[^&>|]&($|[^&>])`)
+
+// withJobs runs the command $0, whose background jobs would keep its output open. It discards their output from a second after its exit.
+const withJobs = `exec 2>/dev/null 3> >(exec cat); relay=$!; exec 4</proc/self/fd/3
+/bin/bash -l -c "$0" >&3 2>&1 3>&- 4<&-; status=$?
+exec 3>&-; sleep 1; kill $relay
+cat <&4 >/dev/null & exit $status`
+
 type codeInput struct {
 	Target
 	Code     string `json:"code"`
 	Language string `json:"language,omitempty" jsonschema:"python (default), javascript, typescript or bash"`
-	Timeout  uint16 `json:"timeout_seconds,omitempty" jsonschema:"default: 60"`
+	Timeout  uint16 `json:"timeout_seconds,omitempty" jsonschema:"default: 50"`
 }
 
 func (s *session) runCode(ctx context.Context, g *clientconn.Guest, in codeInput, out *result) error {

@@ -105,6 +105,9 @@ func (g *gateway) list(ctx context.Context, method, field string) ([]object, map
 			if !named {
 				continue
 			}
+			if field == "tools" {
+				completeSchema(item)
+			}
 			name := own
 			if _, taken := routes[name]; taken {
 				name = strings.ReplaceAll(strings.TrimPrefix(u.name, "github/"), "/", "_") + "_" + own
@@ -113,6 +116,15 @@ func (g *gateway) list(ctx context.Context, method, field string) ([]object, map
 		}
 	}
 	return all, routes
+}
+
+// completeSchema adds the type that some servers omit for a tool without arguments. Clients would reject the tools of all servers.
+func completeSchema(tool object) {
+	schema, ok := tool["inputSchema"].(object)
+	if !ok {
+		schema = object{}
+	}
+	schema["type"], tool["inputSchema"] = "object", schema
 }
 
 func (s *session) list(ctx context.Context, method, field string) (all []object, err error) {

@@ -2,6 +2,7 @@ package mcpgateway
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -67,6 +68,15 @@ func TestOfficialClientAndServer(t *testing.T) {
 	}
 	if got, err := s.ReadResource(t.Context(), &mcp.ReadResourceParams{URI: "test:r"}); err != nil || got.Contents[0].Text != "resource" {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestToolsWithoutSchema(t *testing.T) {
+	const server = `read l; echo '{"id":1,"result":{"capabilities":{"tools":{}}}}'; read l; read l
+echo '{"id":2,"result":{"tools":[{"name":"a"},{"name":"b","inputSchema":{}}]}}'; read l`
+	tools, _ := (&gateway{upstreams: []*upstream{{config: serverConfig{RunCmd: server}}}}).list(t.Context(), "tools/list", "tools")
+	if got := fmt.Sprint(tools); strings.Count(got, "inputSchema:map[type:object]") != 2 {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -27,7 +27,7 @@ export async function testGateway(t, template) {
     const headers = { Authorization: `Bearer ${token}` }
     const rpc = async (method, params) =>
       (await fetch(`${proxy}/sandbox/${s.sandboxId}/50005/mcp`, { method: 'POST', headers, body: JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }) })).json()
-    assert.deepEqual((await rpc('tools/list')).result.tools, [{ name: 'greet' }, { name: 'lab_b_greet' }])
+    assert.deepEqual((await rpc('tools/list')).result.tools, ['greet', 'lab_b_greet'].map((name) => ({ name, inputSchema: { type: 'object' } })))
     assert.match((await rpc('tools/call', { name: 'greet', arguments: { crash: true } })).error.message, /exited/)
     assert.equal((await rpc('tools/call', { name: 'greet' })).result.content[0].text, 'hello a')
     assert.equal((await rpc('tools/call', { name: 'lab_b_greet' })).result.content[0].text, 'hello b')
