@@ -93,9 +93,11 @@ func (s *Store) fromSource(ctx context.Context, src Source, req Request, report 
 		return Built{}, err
 	}
 	b.reportXattrs()
-	report(Progress{Step: "finalize", Fraction: filledShare, Message: "adding the guest agent and its user"})
-	if b.image.GuestDigest, err = s.finalize(b.tree, b.finalized()); err != nil {
-		return Built{}, fmt.Errorf("finalize the image: %w", err)
+	if !req.Unmodified {
+		report(Progress{Step: "finalize", Fraction: filledShare, Message: "adding the guest agent and its user"})
+		if b.image.GuestDigest, err = s.finalize(b.tree, b.finalized()); err != nil {
+			return Built{}, fmt.Errorf("finalize the image: %w", err)
+		}
 	}
 	if !b.finalized() {
 		b.image.Missing = findMissing(b.tree)
@@ -122,6 +124,9 @@ func (b *build) reportXattrs() {
 func (b *build) fill(ctx context.Context) error {
 	switch b.source.Kind {
 	case KindRegistry:
+		if b.source.String() == Scratch {
+			return nil
+		}
 		return b.fromRegistry(ctx)
 	case KindOCI:
 		return b.fromLayout(ctx)

@@ -72,6 +72,8 @@ type Request struct {
 	Sources []string
 	// Username and Password are registry credentials. If both are empty, the host's Docker credentials are used.
 	Username, Password string
+	// Unmodified omits the files that a sandbox needs, for an image that is only read.
+	Unmodified bool
 	Restrictions
 }
 

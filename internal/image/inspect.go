@@ -16,3 +16,15 @@ func (s *Store) Inspect(ctx context.Context, digest string, read func(*tree.Tree
 	}
 	return errors.Join(err, b.close())
 }
+
+// InspectLayers is like Inspect, for layers without an image below them.
+func (s *Store) InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) (err error) {
+	b := &build{store: s, tree: tree.New(s.cfg.Limits)}
+	defer func() { err = errors.Join(err, b.close()) }()
+	for _, layer := range layers {
+		if err := b.stack(ctx, layer); err != nil {
+			return err
+		}
+	}
+	return read(b.tree)
+}

@@ -23,6 +23,9 @@ const (
 	KindDebian        Kind = "debian"
 )
 
+// Scratch is the source of the empty image. As in Docker, no registry is contacted for it.
+const Scratch = "docker://scratch"
+
 const maxSource = 4096
 
 // Source is the origin of a root file system.

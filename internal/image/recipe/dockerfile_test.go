@@ -173,7 +173,7 @@ func TestDockerfileErrors(t *testing.T) {
 		"FROM a\nRUN echo f\xfcr":             "line 2: \"echo f\\xfcr\" is not UTF-8",
 		"RUN a":                               "line 1: an instruction before FROM",
 		"FROM a AS x\nFROM b AS x":            "line 2: an earlier stage",
-		"FROM scratch":                        `line 1: FROM "scratch"`,
+		"FROM ${NONE:-}":                      `line 1: FROM ""`,
 		"FROM $X":                             "X is not set",
 		"FROM a\n\nFOO x":                     "line 3: unknown instruction: FOO",
 		"FROM a\nCOPY --from=0 x y":           "line 2: --from=0",

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -331,6 +332,20 @@ func join(args []string) string {
 	}
 	return strings.Join(quoted, " ")
 }
+
+// ExecForm returns the arguments of a command that is only a list of words as Quote writes them. It returns nil if the command needs a shell.
+func ExecForm(command string) []string {
+	words := quotedWord.FindAllString(command, -1)
+	for i, word := range words {
+		words[i] = strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(word, "'"), "'"), `'\''`, "'")
+	}
+	if join(words) != command {
+		return nil
+	}
+	return words
+}
+
+var quotedWord = regexp.MustCompile(`'[^']*'(?:\\''[^']*')*|\S+`)
 
 // Quote quotes s as one shell word.
 func Quote(s string) string {

@@ -9,3 +9,8 @@ const (
 	ServicesOn   = "on"
 	ServicesOff  = "off"
 )
+
+// HasServices reports whether the finished template with these variables runs its services.
+func HasServices(env map[string]string) bool {
+	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn
+}

@@ -70,8 +70,8 @@ func (d *reader) startStage(s *instructions.Stage, line int) error {
 		d.warn(line, "--platform is ignored: the image is pulled for the host's architecture")
 	}
 	image, err := d.expand(d.lex, s.BaseName, d.outer, line)
-	if err == nil && (image == "" || strings.EqualFold(image, "scratch")) {
-		err = lineError(line, "FROM %q: expected an image with a shell, such as debian:trixie", image)
+	if err == nil && image == "" {
+		err = lineError(line, "FROM %q: expected an image, such as debian:trixie", image)
 	}
 	if parent := d.named(image); parent >= 0 {
 		d.extend(d.stages[parent])
@@ -135,10 +135,13 @@ func (d *reader) addOrigins(of *stage, added map[string]bool) error {
 			return err
 		}
 		head := Step{Type: Stage, Args: []string{name}}
-		if from.image != d.image {
+		if from.image != d.image || from.image == "scratch" {
 			head.Args = append(head.Args, (&Dockerfile{Image: from.image}).Sources()...)
 		}
-		d.out.Steps = append(append(d.out.Steps, Planned{Step: head, Line: from.line}), from.steps...)
+		d.out.Steps = append(d.out.Steps, Planned{Step: head, Line: from.line})
+		if slices.ContainsFunc(from.steps, func(p Planned) bool { return p.Line > 0 }) { // otherwise the stage only names an image
+			d.out.Steps = append(d.out.Steps, from.steps...)
+		}
 	}
 	return nil
 }

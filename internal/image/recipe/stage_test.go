@@ -36,3 +36,17 @@ func TestInvalidStages(t *testing.T) {
 		}
 	}
 }
+
+func FuzzExecForm(f *testing.F) {
+	f.Add("/app", "it's $HOME")
+	f.Add("", `\''`)
+	f.Fuzz(func(t *testing.T, a, b string) {
+		command := join([]string{a, b})
+		if got := ExecForm(command); len(got) != 2 || got[0] != a || got[1] != b {
+			t.Errorf("%s: got %q", command, got)
+		}
+		if got := ExecForm(command + " >file"); got != nil {
+			t.Errorf("a redirection became the arguments %q", got)
+		}
+	})
+}

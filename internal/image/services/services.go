@@ -5,6 +5,7 @@ package services
 
 import (
 	_ "embed"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -29,6 +30,15 @@ type Service struct {
 	Command, Skipped string
 
 	after []string
+}
+
+// RemovePIDFiles is a command that deletes the PID files of an earlier boot. Unlike on a host, /run is part of a sandbox's saved files.
+const RemovePIDFiles = "rm -f /run/*.pid /run/*/*.pid /run/*/*/*.pid"
+
+// Logged returns Command with its output in the service's log file. After a failure it prints the end of that file.
+func (s Service) Logged() string {
+	log := recipe.Quote("/var/log/services/" + strings.ToValidUTF8(s.Name, "?") + ".log")
+	return fmt.Sprintf("mkdir -p /var/log/services /run/lock; sh -c %s >%s 2>&1 || { status=$?; tail -n 10 %[2]s; exit $status; }", recipe.Quote(s.Command), log)
 }
 
 // Find returns the enabled services in the order in which to start them.

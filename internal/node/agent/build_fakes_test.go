@@ -73,6 +73,10 @@ func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ 
 	return f.add(name), nil
 }
 
+func (f *fakeImages) InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error {
+	return f.store.InspectLayers(ctx, layers, read)
+}
+
 func (f *fakeImages) NewRecorder() *image.Recorder { return f.store.NewRecorder() }
 
 func (f *fakeImages) StepLayer(key string) (string, bool) { return f.store.StepLayer(key) }
@@ -164,7 +168,7 @@ func (s *fakeBuildGuest) answer(id types.SandboxID, r *http.Request) (int, strin
 	}
 	switch r.URL.Path {
 	case "/filesystem.Filesystem/Stat":
-		if s.noSh {
+		if s.noSh && bytes.Contains(body, []byte("bash")) {
 			return http.StatusNotFound, `{"code":"not_found","message":"nothing"}`
 		}
 		return http.StatusOK, ""

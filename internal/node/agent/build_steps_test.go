@@ -436,3 +436,25 @@ func TestBuildFreesItsImages(t *testing.T) {
 		})
 	})
 }
+
+func TestConcurrentBuildsShareAStep(t *testing.T) {
+	for code, wantRuns := range []int{1, 2} { // after a failure, the other build tries for itself
+		bubble(t, func(m *testHost) {
+			m.cfg.MaxBuilds = 2
+			s, n := newEchoBuild(m)
+			finish := make(chan struct{})
+			s.do = func(buildCommand) result { return result{wait: finish, code: int32(code)} }
+			for _, id := range []string{"b-1", "b-2"} {
+				req := withSteps(id)
+				req.Steps = req.GetSteps()[:2]
+				n.startTestBuild(req)
+				time.Sleep(time.Second)
+			}
+			close(finish)
+			first, second := n.await("b-1"), n.await("b-2")
+			if ran := s.took(); len(ran) != wantRuns || first.GetState() != second.GetState() {
+				m.t.Errorf("exit code %d: ran %q, with the states %v and %v", code, ran, first.GetState(), second.GetState())
+			}
+		})
+	}
+}

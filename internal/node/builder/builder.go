@@ -61,6 +61,7 @@ type Builder struct {
 	byOwner  map[string]int        // counts the builds that run or wait
 	order    []string              // oldest first
 	bases    map[string]cachedBase // by baseKey
+	claims   map[string]stepClaim  // by claimKey
 }
 
 // New returns an idle Builder.
@@ -68,7 +69,7 @@ func New(cfg Config, d Deps) *Builder {
 	return &Builder{
 		node: cfg.Node, host: d.Host, images: d.Images, holds: d.Holds, files: newFiles(cfg.FilesDir), measure: d.Measure, log: d.Logger,
 		slots: make(chan struct{}, cfg.MaxBuilds), byID: map[string]*build{}, inFlight: map[*build]struct{}{}, bases: map[string]cachedBase{},
-		byOwner: map[string]int{},
+		byOwner: map[string]int{}, claims: map[string]stepClaim{},
 	}
 }
 

@@ -31,8 +31,11 @@ const (
 
 // copyFiles sends the files of a step to the guest agent. q describes their destination.
 func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error {
+	if s.Type != recipe.Copy {
+		q.Set("keep_owners", "true")
+	}
 	if s.Type == recipe.CopyFrom {
-		return r.images.Inspect(ctx, r.stages[s.Origin()], func(t *tree.Tree) error {
+		return r.inspectStage(ctx, s.Origin(), func(t *tree.Tree) error {
 			paths := t.Glob(s.Args[0])
 			if len(paths) == 0 {
 				return errdefs.Invalidf("stage %.200s has no such file", s.Origin())
@@ -49,6 +52,9 @@ func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error 
 		return err
 	}
 	defer func() { _ = upload.Close() }() // it was only read
+	if s.Type == recipe.Copy && r.spec.mountsCaches() {
+		return r.agent.copyStream(ctx, q, func(w io.Writer) error { return touchAll(w, upload) })
+	}
 	if s.Type == recipe.Copy {
 		return r.agent.copyIn(ctx, q, upload)
 	}
@@ -62,9 +68,8 @@ func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error 
 	})
 }
 
-// copyStream unpacks the archive that write generates. Its files retain their owners, unless q names one.
+// copyStream unpacks the archive that write generates.
 func (g *guestAgent) copyStream(ctx context.Context, q url.Values, write func(io.Writer) error) error {
-	q.Set("keep_owners", "true")
 	body, w := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
@@ -97,13 +102,18 @@ func flatten(out *tar.Writer, archive io.Reader, nested []string) error {
 			return err
 		case slices.Contains(nested, h.Name):
 			err = flatten(out, in, nil)
-		case slices.Contains([]byte{tar.TypeReg, tar.TypeGNUSparse, tar.TypeDir, tar.TypeSymlink, tar.TypeLink}, h.Typeflag):
+		case copyable(h):
 			err = copyEntry(out, h, in)
 		}
 		if err != nil {
 			return fmt.Errorf("%.200q: %w", h.Name, err)
 		}
 	}
+}
+
+// copyable reports whether the guest agent can create an entry.
+func copyable(h *tar.Header) bool {
+	return slices.Contains([]byte{tar.TypeReg, tar.TypeGNUSparse, tar.TypeDir, tar.TypeSymlink, tar.TypeLink}, h.Typeflag)
 }
 
 func copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {

@@ -160,7 +160,7 @@ func (r *run) startUp(ctx context.Context) error {
 
 // awaitReady waits until the ready command succeeds, or for readyDefault if there is none.
 func (r *run) awaitReady(ctx context.Context) error {
-	if r.spec.ready == "" {
+	if r.spec.ready == "" || r.spec.ready == recipe.DefaultReady { // the image may have no sleep
 		r.bd.info(stepFinalize, fmt.Sprintf("waiting %v for the start command, since there is no ready command", readyDefault))
 		if !retry.Wait(ctx, readyDefault) {
 			return context.Cause(ctx)

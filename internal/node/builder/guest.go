@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -75,35 +74,14 @@ func actAs(ctx context.Context, user string) context.Context {
 	return ctx
 }
 
-// findShell detects the image's shell.
-func (g *guestAgent) findShell(ctx context.Context) error {
-	if g.shell != nil {
-		return nil
-	}
-	_, err := g.files.Stat(actAs(ctx, "root"), &filesystem.StatRequest{Path: "/bin/bash"})
-	switch {
-	case err == nil:
-		g.shell = []string{"/bin/bash", "-l", "-c"}
-	case connect.CodeOf(err) == connect.CodeNotFound:
-		g.shell = []string{"/bin/sh", "-c"}
-	default:
-		return guestError(ctx, err)
-	}
-	return nil
-}
-
 // run runs a command and passes its output to out, line by line. It returns the command's status, which is "exit status 0" on success. The
 // deadline of ctx kills the command, but canceling ctx does not.
 func (g *guestAgent) run(ctx context.Context, c command, out func(level, line string)) (status string, err error) {
-	if err := g.findShell(ctx); err != nil {
+	argv, err := g.commandLine(ctx, c.text, c.guest.Env["PATH"])
+	if err != nil {
 		return "", err
 	}
-	text := c.text
-	if path := c.guest.Env["PATH"]; path != "" {
-		// The login shells of most images overwrite PATH.
-		text = "export PATH='" + strings.ReplaceAll(path, "'", `'\''`) + "'\n" + text
-	}
-	cfg := &process.ProcessConfig{Cmd: g.shell[0], Args: append(slices.Clip(g.shell[1:]), text), Envs: c.guest.Env}
+	cfg := &process.ProcessConfig{Cmd: argv[0], Args: argv[1:], Envs: c.guest.Env}
 	if c.guest.WorkDir != "" {
 		cfg.Cwd = &c.guest.WorkDir
 	}

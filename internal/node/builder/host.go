@@ -57,7 +57,7 @@ type Sandbox interface {
 	Dial(ctx context.Context) (net.Conn, error)
 	// TrustEgressCA adds the cluster's egress CA to the guest's trust store.
 	TrustEgressCA(ctx context.Context) error
-	// SaveLayer writes the changes since the last call to an archive in dir, and returns its path.
+	// SaveLayer writes the changes since the start to an archive in dir, and returns its path.
 	SaveLayer(ctx context.Context, dir string) (archive string, err error)
 	// SaveMemory saves the sandbox with its processes, as the checkpoint id.
 	SaveMemory(ctx context.Context, id string) (*agentv1.Checkpoint, error)
@@ -78,6 +78,7 @@ type Images interface {
 // describer reads an image's files, and its configuration from its source, or the one that version 0.1 stored with the image.
 type describer interface {
 	Inspect(ctx context.Context, digest string, read func(*tree.Tree) error) error
+	InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error
 	Describe(ctx context.Context, r image.Request) (image.Built, error)
 	Recorded(ctx context.Context, digest string) (image.Built, error)
 }

@@ -1,8 +1,8 @@
 package builder
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	_ "embed"
 	"fmt"
 	"slices"
@@ -21,6 +21,7 @@ type mountPlan struct {
 	attach, detach string            // shell commands
 	files          map[string]string // the variables from which attach writes secret files
 	env            map[string]string // the step's secret variables
+	caches         []string          // their IDs
 }
 
 // performMounted runs a command with mounts. Secrets are only in memory, and are gone before the step's layer is saved.
@@ -48,16 +49,17 @@ func (r *run) performMounted(ctx context.Context, s recipe.Step, name string) er
 	if !slices.ContainsFunc(mounts, func(m recipe.Mount) bool { return m.Type == recipe.MountBind || m.Type == recipe.MountSecret }) {
 		prelude += "command -v mount >/dev/null || exit 0\n" // the step also works without its caches
 	}
+	if err := r.restoreCaches(ctx, p.caches, name); err != nil {
+		return err
+	}
 	if err := r.asRoot(ctx, prelude+"begin\n"+p.attach, types.GuestSettings{Env: p.files, WorkDir: "/"}, name); err != nil {
 		return fmt.Errorf("set up the step's mounts: %w", err)
 	}
-	if err := r.performRun(ctx, s, name, p.env); err != nil {
-		return err
-	}
+	failed := r.performRun(ctx, s, name, p.env)
 	if err := r.asRoot(ctx, prelude+p.detach+"end", types.GuestSettings{WorkDir: "/"}, name); err != nil {
-		return fmt.Errorf("remove the step's mounts: %w", err)
+		return cmp.Or(failed, fmt.Errorf("remove the step's mounts: %w", err))
 	}
-	return nil
+	return cmp.Or(failed, r.saveCaches(ctx, p.caches, name)) // the next attempt can use what a failed step has downloaded
 }
 
 func (p *mountPlan) add(id string, m recipe.Mount, secrets map[string]string) error {
@@ -66,7 +68,10 @@ func (p *mountPlan) add(id string, m recipe.Mount, secrets map[string]string) er
 	case recipe.MountBind:
 		source, create = recipe.Quote(m.Source), ""
 	case recipe.MountCache:
-		source = fmt.Sprintf("$dir/cache-%.8x", sha256.Sum256([]byte(m.Source)))
+		source = cacheDir(m.Source)
+		if !slices.Contains(p.caches, m.Source) {
+			p.caches = append(p.caches, m.Source)
+		}
 	case recipe.MountSecret:
 		value, ok := secrets[m.Source]
 		switch {

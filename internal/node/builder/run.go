@@ -134,10 +134,10 @@ type run struct {
 	base image.Image
 	// config is the base image's configuration. Steps do not change it.
 	config   *agentv1.ImageConfig
-	guest    types.GuestSettings // the current settings
-	keys     []string            // of the current stage's results, by step index
-	stages   map[string]string   // the images of finished stages, by name
-	services []services.Service  // to start
+	guest    types.GuestSettings    // the current settings
+	keys     []string               // of the current stage's results, by step index
+	stages   map[string]stageResult // the finished stages, by name
+	services []services.Service     // to start
 
 	layers   []string // of the steps so far, lowest first
 	sandbox  Sandbox  // nil: none is open
@@ -171,7 +171,9 @@ func (r *run) steps(ctx context.Context, first, end int) error {
 		layer := ""
 		cached = cached && !s.Force
 		if cached && changesFiles(s) {
-			layer, cached = r.images.StepLayer(r.keys[i])
+			if layer, cached, err = r.lookUpStep(ctx, i); err != nil {
+				return failedAt(name, err)
+			}
 		}
 		mark := ""
 		if cached && changesFiles(s) {
@@ -203,6 +205,8 @@ func stepText(s recipe.Step) string {
 
 // step runs one step in the sandbox and stores its changes.
 func (r *run) step(ctx context.Context, s recipe.Step, after types.GuestSettings, i int) (layer string, err error) {
+	r.claimStep(i)
+	defer r.releaseStep(i)
 	if r.sandbox == nil {
 		if err := r.openSandbox(ctx, r.layers, ""); err != nil {
 			return "", err
@@ -267,22 +271,31 @@ func (r *run) compose(ctx context.Context, layers []string) (image.Image, error)
 
 // record returns a layer with the changes since the last one, or "" if there are none.
 func (r *run) record(ctx context.Context) (layer string, err error) {
+	err = r.readChanges(ctx, func(archive *os.File) error {
+		l, err := r.recorder.Add(ctx, archive)
+		layer = l.Digest
+		return err
+	})
+	return layer, err
+}
+
+// readChanges passes the archive of the sandbox's changes to read.
+func (r *run) readChanges(ctx context.Context, read func(*os.File) error) (err error) {
 	dir, err := r.files.layerDir()
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	name, err := r.sandbox.SaveLayer(ctx, dir)
 	if err != nil {
-		return "", err
+		return err
 	}
 	archive, err := os.Open(name) //nolint:gosec // below a directory of our own
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer func() { _ = archive.Close() }() // it was only read
-	l, err := r.recorder.Add(ctx, archive)
-	return l.Digest, err
+	return read(archive)
 }
 
 // closeSandbox stops the sandbox, if there is one.

@@ -41,23 +41,30 @@ func (r *run) findServices(ctx context.Context, digest string) error {
 				r.services = append(r.services, s)
 			}
 		}
-		if mode == "" && len(r.services) > 0 { // so that the bare build of a bundle import starts them too
-			env := map[string]string{}
-			maps.Copy(env, r.guest.Env)
-			env[recipe.ServicesVariable], r.guest.Env = recipe.ServicesAuto, env
+		if mode == "" || mode == recipe.ServicesAuto {
+			r.recordServices()
 		}
 		return nil
 	})
+}
+
+// recordServices stores the outcome of the automatic mode in the template's variables. Boots and bundle imports follow it.
+func (r *run) recordServices() {
+	env := map[string]string{}
+	maps.Copy(env, r.guest.Env)
+	delete(env, recipe.ServicesVariable)
+	if len(r.services) > 0 {
+		env[recipe.ServicesVariable] = recipe.ServicesAuto
+	}
+	r.guest.Env = env
 }
 
 // startServices starts the selected services and returns how many are running. A failure is only logged, as it would be at a boot.
 func (r *run) startServices(ctx context.Context) (started int) {
 	for _, s := range r.services {
 		name := strings.ToValidUTF8(s.Name, "?")
-		log := recipe.Quote("/var/log/services/" + name + ".log")
-		text := fmt.Sprintf("mkdir -p /var/log/services /run/lock; sh -c %s >%s 2>&1 || { status=$?; tail -n 10 %[2]s; exit $status; }", recipe.Quote(s.Command), log)
 		limited, cancel := context.WithTimeoutCause(ctx, serviceTimeout, errdefs.Unavailablef("it took longer than %v", serviceTimeout))
-		err := r.asRoot(limited, text, types.GuestSettings{WorkDir: "/"}, stepFinalize)
+		err := r.asRoot(limited, s.Logged(), types.GuestSettings{WorkDir: "/"}, stepFinalize)
 		cancel()
 		if err != nil {
 			r.bd.output("warn", stepFinalize, fmt.Sprintf("service %s was not started: %v", name, err))

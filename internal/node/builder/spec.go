@@ -42,6 +42,8 @@ type buildSpec struct {
 	egress     *types.EgressRules
 	tools      bool     // install missing tools
 	held       []string // pinned digests
+	// savedCaches are the IDs of the cache mounts that the build has stored.
+	savedCaches []string
 }
 
 // plain reports whether the build consists only of its base image and runs nothing.

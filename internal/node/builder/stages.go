@@ -11,7 +11,21 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/tree"
 )
+
+// stageResult is the content of a finished stage. A stage from scratch has no image, because that would include the files of its sandbox.
+type stageResult struct {
+	image  string
+	layers []string
+}
+
+func (r *run) inspectStage(ctx context.Context, name string, read func(*tree.Tree) error) error {
+	if digest := r.stages[name].image; digest != "" {
+		return r.images.Inspect(ctx, digest, read)
+	}
+	return r.images.InspectLayers(ctx, r.stages[name].layers, read)
+}
 
 // runStages runs all stages. The last one runs in r itself.
 func (r *run) runStages(ctx context.Context) error {
@@ -20,7 +34,7 @@ func (r *run) runStages(ctx context.Context) error {
 		return r.steps(ctx, 0, len(steps))
 	}
 	r.closeSandbox() // a build has one sandbox at a time
-	r.stages = map[string]string{}
+	r.stages = map[string]stageResult{}
 	for head := 0; ; {
 		n := slices.IndexFunc(steps[head+1:], func(s recipe.Step) bool { return s.Type == recipe.Stage })
 		if n < 0 {
@@ -49,20 +63,25 @@ func (r *run) runStage(ctx context.Context, head, end int) error {
 		return err
 	}
 	stage.closeSandbox()
+	if slices.Contains(s.Args[1:], image.Scratch) {
+		r.stages[s.Args[0]] = stageResult{layers: stage.layers}
+		return nil
+	}
 	im, err := stage.compose(ctx, stage.layers)
-	r.stages[s.Args[0]] = im.Digest
+	r.stages[s.Args[0]] = stageResult{image: im.Digest}
 	return failedAt(at, err)
 }
 
 // startFrom replaces the base with another image.
 func (r *run) startFrom(ctx context.Context, sources []string, hasSteps bool) error {
 	from := &buildSpec{image: stageRequest(r.spec.image, sources), cache: r.spec.cache, force: r.spec.force}
+	from.image.Unmodified = !hasSteps
 	base, err := r.fetchBase(ctx, r.bd, from)
 	if err != nil {
 		return err
 	}
 	r.base, r.guest, r.layers = base.Image, baseSettings(from, &base), nil
-	if err := r.pin(ctx, r.spec, &base.Image); err != nil || !hasSteps {
+	if err := r.pin(ctx, r.spec, &base.Image); err != nil || !hasSteps || base.Source == image.Scratch {
 		return err
 	}
 	return r.installTools(ctx, &base.Missing)
@@ -93,9 +112,13 @@ func registries(sources []string) (hosts []string) {
 // stepKeys returns the cache keys of steps on the current image. A copy from a stage depends on that stage's content.
 func (r *run) stepKeys(steps []recipe.Step) ([]string, error) {
 	steps = slices.Clone(steps)
+	touched := r.spec.mountsCaches()
 	for i, s := range steps {
 		if s.Type == recipe.CopyFrom {
-			steps[i].FilesHash = r.stages[s.Origin()]
+			steps[i].FilesHash = fmt.Sprint(r.stages[s.Origin()])
+		}
+		if s.Type == recipe.Copy && touched {
+			steps[i].FilesHash = hashOf("touched", s.FilesHash)
 		}
 	}
 	return recipe.Keys(strings.Join(append([]string{r.spec.cacheKey(r.base.Digest)}, r.layers...), " "), r.guest, steps)

@@ -2,6 +2,7 @@ package builder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -38,6 +39,9 @@ func (r *run) trust(ctx context.Context, step string) error {
 		return ctx.Err()
 	}
 	status, err := r.agent.run(ctx, command{text: trustCommand, guest: r.guest, user: "root"}, func(level, line string) { r.bd.output(level, step, line) })
+	if errors.Is(err, errNoShell) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

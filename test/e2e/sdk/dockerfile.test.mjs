@@ -59,3 +59,29 @@ RUN --mount=type=cache,target=/made/cache --mount=type=bind,source=input,target=
   await assert.rejects(build(dockerfile('0'.repeat(64)), check, ...flags), /did NOT match/)
   await assert.rejects(build('RUN --mount=type=secret,id=other,required true', check, ...flags), /requires the secret "other"/)
 })
+
+buildTest('a cache outlives its build, and copied files are newer than it', async (dir, build) => {
+  const dockerfile = `COPY word /
+USER user
+RUN --mount=type=cache,id=${unique('cache')},target=/c,mode=777 [ /word -nt /c/d/all ] && mkdir -p /c/d && cat /word >>/c/d/all && cp /c/d/all ~ && grep -v fail /word`
+  const add = (word, ...flags) => writeFile(`${dir}/word`, word).then(() => build(dockerfile, 'cat all', '--from-template', 'base', ...flags))
+  await assert.rejects(add('fail,'), /exit status 1/)
+  assert.equal(await add('second'), 'fail,second')
+  assert.equal(await add('forced', '--force'), 'forced')
+})
+
+buildTest('scratch and copied images contain only their own files', async (_, build) => {
+  const image = `${process.env.E2E_REGISTRY}/tiny`
+  const dockerfile = `FROM scratch AS files
+COPY --from=${image} /from-image /etc/one
+FROM ${image} AS whole
+COPY --from=files / /files
+COPY --from=${image}:latest / /image
+FROM scratch
+COPY --from=whole / /`
+  assert.equal(await build(dockerfile, 'echo /files/* /files/*/* /image/usr/local/bin/cl*'), '/files/etc /files/etc/one /image/usr/local/bin/cl*\n')
+})
+
+buildTest('an image without a shell runs the exec form', async (_, build) => {
+  await assert.rejects(build('FROM scratch\nRUN ["/usr/local/bin/cloister-guest", "-h"]\nRUN a | b'), /Usage of cloister-guest.*has no .bin.sh/s)
+})
