@@ -24,7 +24,7 @@ func mustCLI(tb testing.TB, d *harness.Daemon, args ...string) string {
 
 // TestBuiltinTemplates builds the built-in templates from Debian's archive and uses them with their SDKs.
 func TestBuiltinTemplates(t *testing.T) {
-	d := harness.Start(t, harness.Debian, "--base-tools", "--pool-min", "0", "--pool-max", "1")
+	d := harness.Start(t, harness.Debian, "--base-tools", "--pool-min", "1", "--pool-max", "1")
 	here := filepath.Join(harness.Root(), "test", "e2e")
 	harness.InstallPackages(t, here)
 	t.Run("base", func(t *testing.T) {

@@ -15,8 +15,6 @@ import (
 	"os/signal"
 	"slices"
 	"time"
-
-	"github.com/cloister-dev/cloister/internal/guest/interpreter/kernel"
 )
 
 const (
@@ -44,29 +42,6 @@ func Run(ctx context.Context, agentPort int, args []string) error {
 		return err
 	}
 	return (&http.Server{Handler: s.routes(), ReadHeaderTimeout: time.Minute}).Serve(ln)
-}
-
-// preload starts the default Python context, so that it is part of the template's checkpoint.
-func (s *server) preload(ctx context.Context) error {
-	defer s.agent.CloseIdleConnections()
-	env, err := s.sandboxEnv(ctx, "")
-	if errors.Is(err, errUnauthorized) { // this is not a build
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	c, err := s.contexts.byLanguage("python")
-	if err != nil {
-		return err
-	}
-	k, err := c.ensureKernel(ctx, env, func(kernel.Output) {})
-	if err != nil {
-		return err
-	}
-	return k.Run(ctx, kernel.Cell{Code: "get_ipython().kernel.preload()", Env: env}, func(out kernel.Output) {
-		fmt.Fprintln(os.Stderr, out.Text, out.ErrorName, out.ErrorValue) // a library that fails here fails again when a cell imports it
-	})
 }
 
 var errUnauthorized = errors.New("running code requires the sandbox's access token in the header X-Access-Token")

@@ -59,6 +59,8 @@ func TestBashCells(t *testing.T) {
 		{`"echo $V $W; cat; exec 3>&1 4>&1"`, "sandbox\n"},
 		{`"printf '€%.0s' {1..50000}"`, strings.Repeat("€", 50000)},
 		{`"n=1; (exit 7)"`, "ExitStatus"},
+		{`"exec 2>/dev/null; set -euo pipefail; f() { false; n=2; }; f; n=3"`, "ExitStatus"},
+		{`"set -e; false || echo handled"`, "handled\n"},
 		{`"echo $n"`, "1\n"},
 		{`"kill -9 $$"`, "KernelDied"},
 		{`"echo $n"`, "\n"},

@@ -17,7 +17,7 @@ const firstUse = {
 }
 for (let round = 0; round < 21; round++) {
   for (const [template, use] of Object.entries(firstUse)) {
-    await sleep(700) // the pool refills
+    await sleep(template === 'base' ? 1500 : 500) // the pool of the other template refills and warms up
     const start = performance.now()
     await using(Sandbox.create(template), (s) => use(s).then(() => record(`${template}-first-ms`, start)))
   }

@@ -22,6 +22,10 @@ test('the desktop SDK', (t) =>
       assert.deepEqual(await s.getCursorPosition(), { x: 123, y: 234 })
     })
 
+    await t.test('has fonts for the common scripts', async () => {
+      for (const language of ['zh-cn', 'ja', 'ko', 'hi', 'th', 'ar']) assert.ok((await s.commands.run(`fc-list :lang=${language}`)).stdout, language)
+    })
+
     await t.test('streams the screen to noVNC and to the console', async () => {
       await s.stream.start()
       for (const file of ['/vnc.html', '/vendor/pako/lib/zlib/inflate.js']) assert.equal((await port(s, 6080, file)).status, 200, file)

@@ -32,8 +32,32 @@ interpreterTest('Python returns output, values, data, images and errors', async 
   assert.match((await s.runCode('display({"text/html": "x" * (65 << 20)}, raw=True)')).logs.stderr[0], /more than 64 MiB/)
 })
 
+interpreterTest('large and irregular frames are displayed', async (s) => {
+  const large = await s.runCode('import numpy, pandas as pd\npd.DataFrame(numpy.random.rand(1_000_000, 8))')
+  assert.match(large.text, /1000000 rows x 8 columns/)
+  assert.match(large.logs.stderr[0], /more than 1,000,000 values/)
+  assert.deepEqual((await s.runCode('pd.DataFrame([[1, 2]], columns=["a", "a"])')).results[0].data, { a: [1], 'a.1': [2] })
+})
+
+test('pooled sandboxes are warmed up, which leaves no trace in their notebooks', () => {
+  const drawn = new Set()
+  const twoAreWarm = async (s) => {
+    assert.deepEqual((await s.runCode('[len(In), len(Out), _ or None, "pandas" in dir()]')).results[0].json, [2, 0, null, false])
+    await value(s, '41')
+    assert.equal(await value(s, '_ + 1, Out[2]'), '(42, 41)')
+    const copiesPages = /rwxp.*heap/.test(await value(s, 'print(open("/proc/self/maps").read())'))
+    if (copiesPages) drawn.add(await value(s, 'import random; random.random()'))
+    return drawn.size === 2
+  }
+  return eventually(() => using(Sandbox.create(), twoAreWarm), 'two warmed-up sandboxes with their own random numbers', 120_000)
+})
+
+interpreterTest("R's start script does not overwrite variables", async (s) => {
+  assert.equal(await value(s, 'cat(Sys.getenv("a"))', { language: 'r' }), 'mine')
+}, { envs: { a: 'mine' } })
+
 interpreterTest('the documented libraries are installed', async (s) => {
-  assert.equal(await value(s, 'import scipy, sklearn, seaborn, openpyxl, requests, bs4\n"imported"'), 'imported')
+  assert.equal(await value(s, 'import scipy, sklearn, seaborn, openpyxl, requests, bs4, tabulate\n"imported"'), 'imported')
 })
 
 interpreterTest('output arrives while the cell runs', async (s) => {
@@ -54,6 +78,7 @@ interpreterTest('figures have chart data', async (s) => {
     assert.deepEqual((await chart(bars)).elements.map((e) => [e.label, e.value]), [['a', 5], ['b', 5]], bars)
   }
   assert.match((await chart('pd.Series([1, 2, 3], pd.date_range("2024-03-01", periods=3)).plot()')).elements[0].points[1][0], /^2024-03-02T/)
+  assert.equal((await chart('plt.title("雨 あ 비")')).title, '雨 あ 비') // without a warning about missing glyphs
   assert.deepEqual((await chart('plt.pie([3, 1])')).elements.map((e) => e.angle), [270, 90])
   for (const option of ['vert=True', 'vert=False', 'patch_artist=True']) {
     assert.deepEqual((await chart(`plt.boxplot([1, 2, 3, 4, 50], labels=["x"], ${option})`)).elements, [
@@ -112,15 +137,19 @@ interpreterTest('sandboxes and forks draw their own random numbers, unless the u
     ...(await box.runCode('import random, numpy, ssl, tempfile\n[random.random(), numpy.random.rand(), tempfile.mktemp(), ssl.RAND_bytes(8).hex()]')).results[0].json,
     await value(box, 'Math.random()', { language: 'js' }),
     await value(box, 'echo $RANDOM$RANDOM$RANDOM', { language: 'bash' }),
+    await value(box, 'cat(runif(2))', { language: 'r' }),
+    await value(box, 'Math.random()', { language: 'java' }),
   ]
   const equalDraws = async (other) => {
     const [ours, theirs] = [await draw(s), await draw(other)]
     return ours.flatMap((drawn, i) => (drawn === theirs[i] ? [i] : []))
   }
   assert.deepEqual(await using(Sandbox.create(), equalDraws), [])
+  assert.deepEqual(await using((await s.fork())[0], equalDraws), [])
+  await value(s, 'set.seed(1)', { language: 'r' })
   await value(s, 'random.seed(1); kept = 7')
   await using((await s.fork())[0], async (fork) => {
-    assert.deepEqual(await equalDraws(fork), [0])
+    assert.deepEqual(await equalDraws(fork), [0, 6])
     assert.equal(await value(fork, 'kept'), '7')
   })
 })

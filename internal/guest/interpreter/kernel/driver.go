@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 	"unicode/utf8"
 
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
@@ -150,6 +151,7 @@ func (s *stream) follow() {
 			if err := s.read(fd); err != nil {
 				return !errors.Is(err, syscall.EAGAIN)
 			}
+			time.Sleep(time.Millisecond) // waking up for each line would slow down a loop that prints
 		}
 	})
 }

@@ -98,6 +98,9 @@ func Start(ctx context.Context, spec Spec, cwd string, env map[string]string) (*
 		return nil, err
 	}
 	k := &Kernel{process: p, env: env}
+	if spec.clobbersEnv {
+		k.env = nil
+	}
 	if k.protocol, err = spec.start(ctx, p); err != nil {
 		p.Kill(err)
 		return nil, fmt.Errorf("the %s kernel did not start: %w\n%s", spec.language, p.Err(), spec.hint)

@@ -2,6 +2,8 @@ package kernel
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -9,11 +11,17 @@ import (
 	"strings"
 )
 
+// startR starts IRkernel, and records whether a cell has seeded the random generator.
+const startR = "attach(list(set.seed=function(seed,...){options(cloister.seeded=!is.null(seed));base::set.seed(seed,...)}),name='cloister',warn.conflicts=FALSE);" +
+	"IRkernel::main()"
+
 // Spec describes how to start the kernel of a language.
 type Spec struct {
 	language string
 	hint     string // what to install
 	start    func(context.Context, *process) (protocol, error)
+	// clobbersEnv means that a start script overwrites variables, so the first cell sets them again.
+	clobbersEnv bool
 }
 
 // Language returns the canonical name of a language.
@@ -41,13 +49,14 @@ func Find(language string) (Spec, error) {
 		s.start = driverSpec{argv: []string{"python3", "{dir}/drivers/cloister_kernel.py", "{dir}"}}.start
 	case "r":
 		s.hint = "It needs IRkernel: add `apt-get install r-cran-irkernel` to the template" + option
-		s.start = jupyterSpec{Argv: []string{"R", "--slave", "-e", "IRkernel::main()", "--args", "{connection_file}"}, setEnv: setEnvInR}.start
+		s.start = jupyterSpec{Argv: []string{"R", "--slave", "-e", startR, "--args", "{connection_file}"}, setEnv: setEnvInR}.start
+		s.clobbersEnv = true
 	case "javascript", "typescript":
 		s.hint = "It needs Node.js 18 or later: add `apt-get install nodejs esbuild` to the template."
 		s.start = driverSpec{argv: []string{"node", "--expose-internals", "{dir}/drivers/node.cjs", "{dir}", language}}.start
 	case "java":
 		s.hint = "It needs JDK 17 or later: add `apt-get install default-jdk-headless` to the template" + option
-		s.start = driverSpec{argv: []string{"java", "-XX:+UseSerialGC", "{dir}/drivers/Driver.java", "{dir}"}}.start
+		s.start = driverSpec{argv: []string{"java", "-XX:+UseSerialGC", "--add-opens=java.base/java.lang=ALL-UNNAMED", "{dir}/drivers/Driver.java", "{dir}"}}.start
 	case "bash":
 		s.hint = "It needs bash: add the package to the template."
 		s.start = driverSpec{
@@ -90,6 +99,11 @@ func setEnvInR(env changes) string {
 		} else {
 			fmt.Fprintf(&code, "base::Sys.setenv(%q = %q)\n", name, *value)
 		}
+	}
+	if env["E2B_SANDBOX_ID"] != nil {
+		var seed [4]byte
+		_, _ = rand.Read(seed[:]) // it never fails
+		fmt.Fprintf(&code, "if (!base::getOption('cloister.seeded', FALSE)) base::set.seed(%d)\n", binary.BigEndian.Uint32(seed[:])>>1)
 	}
 	return code.String()
 }

@@ -42,7 +42,7 @@ func All() []Template {
 		{
 			Name: "code-interpreter-v1", Description: "Python, JavaScript, TypeScript and bash for runCode", Minutes: 5, MemoryBytes: 2 << 30,
 			packages: "python3-ipykernel python3-pandas python3-matplotlib python3-pil python3-scipy python3-sklearn python3-seaborn " +
-				"python3-openpyxl python3-requests python3-bs4 libopenblas0-pthread esbuild",
+				"python3-openpyxl python3-requests python3-bs4 python3-tabulate fonts-wqy-microhei libopenblas0-pthread esbuild",
 			options: map[string]string{"r": "r-cran-irkernel", "java": "default-jdk-headless"},
 			setup:   interpreterSetup,
 			Start:   "sudo /root/.jupyter/start-up.sh", Ready: "! pgrep -x start-up.sh >/dev/null && curl -sf http://127.0.0.1:49999/health",
@@ -50,7 +50,7 @@ func All() []Template {
 		{
 			Name: "desktop", Description: "XFCE with Chromium and a VNC stream", Minutes: 5, MemoryBytes: 2 << 30,
 			packages: "xvfb x11-utils x11-xserver-utils xfce4 xfce4-terminal mousepad dbus-x11 xdotool scrot x11vnc websockify " +
-				"net-tools xdg-utils libgtk-3-bin fonts-dejavu-core chromium",
+				"net-tools xdg-utils libgtk-3-bin fonts-dejavu-core fonts-noto-core fonts-noto-color-emoji fonts-wqy-microhei chromium",
 			setup: desktopSetup,
 		},
 		{Name: "mcp-gateway", Description: "MCP servers from git repositories, for the mcp option", Minutes: 3, MemoryBytes: 1 << 30, setup: gatewaySetup},

@@ -30,8 +30,19 @@ public class Driver {
                 String[] pair = entry.split("=", 2);
                 if (pair.length == 2) System.setProperty(pair[0], pair[1]);
                 else if (!entry.isEmpty()) System.clearProperty(entry);
+                if (pair[0].equals("E2B_SANDBOX_ID")) reseed();
             }
             run(Files.readString(Path.of(args[0], "cell")));
+        }
+    }
+
+    static void reseed() throws IOException {
+        try (var source = new DataInputStream(new FileInputStream("/dev/urandom"))) {
+            var field = Class.forName("java.lang.Math$RandomNumberGeneratorHolder").getDeclaredField("randomNumberGenerator");
+            field.setAccessible(true);
+            ((java.util.Random) field.get(null)).setSeed(source.readLong());
+        } catch (ReflectiveOperationException error) {
+            System.err.println("Math.random was not reseeded: " + error);
         }
     }
 

@@ -47,7 +47,7 @@ def scale(axis):
 
 def values(axis, positions):
     if scale(axis) != "datetime":
-        return list(positions)
+        return positions.tolist() if hasattr(positions, "tolist") else list(positions)
     if getattr(axis, "freq", None):  # pandas counts periods instead of days
         from pandas import Period
 

@@ -8,6 +8,8 @@ import sys
 from IPython.core.formatters import BaseFormatter
 from IPython.display import display
 
+MAX_VALUES = 1_000_000  # of a DataFrame's data. More would take seconds, and soon exceed the limit of an output.
+
 
 def plain(value):
     """Converts a value to what JSON can represent."""
@@ -27,6 +29,19 @@ def plain(value):
     if type(value).__module__.startswith("numpy") and hasattr(value, "tolist") and kind != "datetime64":
         return plain(value.tolist())
     return str(value)
+
+
+def columns(frame):
+    if frame.size > MAX_VALUES:
+        raise ValueError(f"it has more than {MAX_VALUES:,} values")
+    data = {}
+    for label, column in frame.items():
+        name, repeats = str(plain(label)), 0
+        while name in data:  # numbered as by read_csv
+            repeats += 1
+            name = f"{plain(label)}.{repeats}"
+        data[name] = column.tolist()
+    return data
 
 
 def chart(figure):
@@ -74,7 +89,7 @@ def display_images():
 def install(shell):
     shell.display_formatter.formatters.update({
         "application/vnd.cloister.json+json": Formatter("builtins", ["list", "dict"], lambda value: value),
-        "application/vnd.cloister.data+json": Formatter("pandas", ["DataFrame"], lambda frame: {name: column.tolist() for name, column in frame.items()}),
+        "application/vnd.cloister.data+json": Formatter("pandas", ["DataFrame"], columns),
         "application/vnd.cloister.chart+json": Formatter("matplotlib.figure", ["Figure"], chart),
     })
     display_images()

@@ -26,6 +26,8 @@ from traitlets.config import Config
 import cloister_formats
 
 REQUESTS, EVENTS = 3, 4
+MAX_OUTPUT = 64 << 20
+HIDDEN = "# cloister: hidden\n"  # starts the interpreter's own cells
 
 
 class Generator:
@@ -96,8 +98,13 @@ class PipeSession(Session):
         for output in (sys.__stdout__, sys.__stderr__):
             if not output.closed:
                 output.flush()
+        content = {**message["content"], "type": message["msg_type"]}
+        event = json.dumps(content, default=encode)
+        if len(event) > MAX_OUTPUT and "data" in content:  # Its text and image may still fit.
+            content["data"] = {mime: value for mime, value in content["data"].items() if "vnd.cloister." not in mime}
+            event = json.dumps(content, default=encode)
         # The first newline ends an event that an interrupt cut short.
-        self.events.write(b"\n%s\n" % json.dumps({**message["content"], "type": message["msg_type"]}, default=encode).encode())
+        self.events.write(b"\n%s\n" % event.encode())
         self.events.flush()
 
 
@@ -106,17 +113,30 @@ def ignore(*_):
 
 
 class Kernel(IPythonKernel):
+    skip_warm_up = None  # set from preload until the next cell
+
     async def run_cell(self, code):
         try:
             signal.signal(signal.SIGINT, signal.default_int_handler)
-            await self.do_execute(code, silent=False)
+            hidden = code.startswith(HIDDEN)
+            await self.do_execute(code, silent=False, store_history=not hidden)
+            if hidden:
+                self.shell.displayhook.flush()
         except (KeyboardInterrupt, asyncio.CancelledError):
             pass
         finally:
             signal.signal(signal.SIGINT, ignore)
 
+    def warm_up(self):
+        """Touches the memory that most uses of pandas need."""
+        import pandas
+
+        frame = pandas.read_csv(io.StringIO("name,n\na,3\nb,4"))
+        return pandas.DataFrame({"total": [frame.n.sum()]})
+
     def preload(self):
         """Does the slow first-time work of the usual libraries before a template's checkpoint."""
+        import cloister_memory
         import matplotlib.pyplot as plt
         import pandas
 
@@ -124,16 +144,16 @@ class Kernel(IPythonKernel):
         for value in (frame.describe(), frame.plot().figure):
             self.shell.display_formatter.format(value)
         plt.close("all")
-        self.shell.execution_count = 0
         gc.collect()
         gc.freeze()  # A collection would write to, and so copy, the pages that sandboxes share.
+        self.skip_warm_up = functools.partial(cloister_memory.copy_chunks, cloister_memory.copy_pages())
 
 
 def create_kernel():
     config = Config()
     config.IPKernelApp.name = "ipykernel"  # Libraries detect a notebook by this section.
     config.HistoryManager.enabled = False
-    config.PlainTextFormatter.max_seq_length = 0
+    config.PlainTextFormatter.max_seq_length = 100_000
     os.environ.setdefault("MPLBACKEND", "module://matplotlib_inline.backend_inline")
     kernel = Kernel.instance(config=config, session=PipeSession(), log=logging.Logger("kernel", logging.ERROR))
     kernel.io_loop = IOLoop.current()
@@ -161,8 +181,12 @@ async def serve(directory):
         kernel.session.send(None, "finished")
         if not await requests.get():
             break
+        code = read("cell")
+        if kernel.skip_warm_up and not code.startswith(HIDDEN):  # A user is waiting, so time matters more than memory.
+            kernel.skip_warm_up()
+        kernel.skip_warm_up = None
         apply_env(read("env"))
-        await kernel.run_cell(read("cell"))
+        await kernel.run_cell(code)
     os._exit(0)  # without waiting for the user's threads
 
 

@@ -1,6 +1,6 @@
 # Install the start command, under the path that E2B's documentation gives for derived templates.
 set -e
-mkdir -p /root/.jupyter
+mkdir -p /root/.jupyter /root/.config/matplotlib
 cat >/root/.jupyter/start-up.sh <<'END'
 #!/bin/sh
 setsid /usr/local/bin/cloister-guest interpreter >/var/log/interpreter.log 2>&1 </dev/null &
@@ -10,4 +10,5 @@ until curl -sf -o /dev/null http://127.0.0.1:49999/health; do
 done
 END
 chmod 755 /root/.jupyter/start-up.sh
+echo 'font.family: sans-serif, WenQuanYi Micro Hei' >/root/.config/matplotlib/matplotlibrc # for Chinese, Japanese and Korean labels
 python3 -c 'import matplotlib.pyplot' # builds the font cache
