@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/guest/interpreter"
 )
 
 // clockTolerance is how far the clock may be off before it is set.
@@ -40,6 +42,10 @@ type initRequest struct {
 	Hosts      map[string]string `json:"hosts"`
 	SandboxID  string            `json:"sandboxId"`
 	TemplateID string            `json:"templateId"`
+	// Warm means that the sandbox waits in a warm pool.
+	Warm bool `json:"warm"`
+	// Services are shell commands that start the services of a sandbox that has booted.
+	Services []string `json:"services"`
 }
 
 // volumeMount is a directory that the node mounts. The agent only ensures that it exists.
@@ -70,6 +76,12 @@ func (s *Server) postInit(w http.ResponseWriter, r *http.Request) {
 		s.resetHistory()
 	}
 	s.configureSystem(r, &req)
+	if len(req.Services) > 0 && !s.servicesStarted.Swap(true) {
+		s.startServices(r.Context(), req.Services)
+	}
+	if req.Warm && s.cfg.Init {
+		interpreter.WarmUp(r.Context())
+	}
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusNoContent)
 }

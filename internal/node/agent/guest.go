@@ -199,6 +199,8 @@ type initBody struct {
 	SandboxID      string            `json:"sandboxId,omitempty"`
 	TemplateID     string            `json:"templateId,omitempty"`
 	CABundle       string            `json:"caBundle,omitempty"`
+	Warm           bool              `json:"warm,omitempty"`
+	Services       []string          `json:"services,omitempty"`
 }
 
 // identityOf returns the settings that do not depend on who claims the sandbox. Each of them makes the guest agent write files.
@@ -226,6 +228,7 @@ func (gs *guests) sendIdentity(ctx context.Context, in *instance, g *guestConn, 
 		return err
 	}
 	b := gs.identityOf(r.ID, template)
+	b.Warm = r.Source != ""      // only restored processes can be warmed up
 	body, err := json.Marshal(b) //nolint:gosec // it holds no token
 	if err != nil {
 		return fmt.Errorf("encode identity of sandbox %s: %w", in.id, err)
@@ -290,6 +293,9 @@ func (gs *guests) initGuest(ctx context.Context, in *instance, g *guestConn) err
 	b, known, err := gs.settingsFor(&r)
 	if err != nil {
 		return err
+	}
+	if b.Services, err = gs.servicesOf(ctx, &r); err != nil {
+		return fmt.Errorf("find the services of sandbox %s: %w", in.id, err)
 	}
 	told := in.takeSentInit()
 	b.omitSent(&told)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -181,9 +182,12 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	if b.Checkpoint != "" {
 		req.Image = b.ID
 	}
-	if b.Checkpoint == types.CheckpointMemory {
+	switch {
+	case b.Checkpoint != "" && msg.GetCustomSize(): // the node boots the image and starts its services
+		req.Image, req.MadeOn = b.ImageDigest, &types.Compatibility{NeedsStages: true}
+	case b.Checkpoint == types.CheckpointMemory:
 		req.MadeOn = b.MadeOn
-	} else if b.MadeOn != nil && types.OlderGVisor(types.FirstGVisor, b.MadeOn.EngineVersion) { // an older gVisor may not read its files
+	case b.MadeOn != nil && types.OlderGVisor(types.FirstGVisor, b.MadeOn.EngineVersion): // an older gVisor may not read its files
 		req.MadeOn = &types.Compatibility{EngineVersion: b.MadeOn.EngineVersion}
 	}
 	req.MadeOn = req.MadeOn.WithRules(wire.EgressFromWire(msg.GetEgress()))
@@ -240,12 +244,13 @@ func (c *Manager) createMessage(t types.Template, b types.Build, req CreateReque
 		}
 		msg.AutoPauseKind = kind
 	}
-	if b.Checkpoint != "" {
-		if want != own {
-			return nil, errdefs.Invalidf("template %q contains saved processes, so its resources cannot be changed; omit the resources",
-				msg.GetTemplateName())
-		}
+	switch {
+	case b.Checkpoint == "":
+	case want == own:
 		msg.CheckpointId = b.ID
+	case t.Kind == types.TemplateSnapshot || b.StartCommand+b.ReadyCommand != "" || !recipe.HasServices(b.Guest.Env): // a boot starts only services
+		return nil, errdefs.Invalidf("template %q contains saved processes, so its resources cannot be changed; omit the resources",
+			msg.GetTemplateName())
 	}
 	return msg, nil
 }

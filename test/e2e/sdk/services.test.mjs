@@ -11,7 +11,8 @@ unit bus 'Type=dbus\\nExecStart=/bin/sleep 1003'
 printf '#!/bin/sh\\nsleep 1002 &' >/etc/init.d/script; chmod +x /etc/init.d/script; ln -s ../init.d/script /etc/rc2.d/S01script`
 
 const both = 'root sleep 1002\nuser sleep 1001\n'
-const running = (name) => using(Sandbox.create(name), async (s) => (await s.commands.run('ps -o user=,args= -C sleep | tr -s " " | sort')).stdout)
+const sleepers = async (s) => (await s.commands.run('ps -o user=,args= -C sleep | tr -s " " | sort')).stdout
+const running = (name) => using(Sandbox.create(name), sleepers)
 
 test('enabled services run, unless the template has a start command or turns them off', async (t) => {
   const name = unique('services')
@@ -25,7 +26,16 @@ test('enabled services run, unless the template has a start command or turns the
   assert.equal(processes, both, log)
   for (const line of [/simple was started/, /script was started/, /broken was not started: exit status 1/, /bus was not started: its Type=dbus/]) assert.match(log, line)
 
+  const { stdout: resized } = await cloister('sandbox', 'create', '-t', name, '--memory', '300MiB')
+  await using(Sandbox.connect(resized.trim()), async (s) => {
+    assert.deepEqual([(await s.getInfo()).memoryMB, await sleepers(s)], [300, both])
+    await cloister('sandbox', 'restart', s.sandboxId)
+    await s.pause() // a resume must not start them again
+    assert.equal(await sleepers(await s.connect()), both)
+  })
+
   assert.equal((await build(Template().fromTemplate(name).setStartCmd('true', 'true'), 'start'))[0], '')
+  await assert.rejects(cloister('sandbox', 'create', '-t', `${name}:start`, '--memory', '300MiB'), /saved processes/)
   assert.equal((await build(Template().fromTemplate(name).setEnvs({ CLOISTER_SERVICES: 'on' }).setStartCmd('true', 'true'), 'on'))[0], both)
   await cloister('template', 'build', '/dev/null', '--context', import.meta.dirname, '--from-template', name, '--name', `${name}:off`, '--services', 'off')
   assert.equal(await running(`${name}:off`), '')
