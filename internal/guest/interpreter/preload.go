@@ -61,7 +61,7 @@ func (s *server) serveWarmUp(ctx context.Context, c *codeContext, k *kernel.Kern
 		return err
 	}
 	srv := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(warmUpDelay)
+		time.Sleep(warmUpDelay) //nolint:forbidigo // The caller has already disconnected.
 		if env, err := s.sandboxEnv(ctx, ""); err == nil { // otherwise the sandbox has been claimed, or is the copy of a user's
 			out := startResponse(w)
 			defer out.end()

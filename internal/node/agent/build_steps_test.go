@@ -448,7 +448,7 @@ func TestConcurrentBuildsShareAStep(t *testing.T) {
 				req := withSteps(id)
 				req.Steps = req.GetSteps()[:2]
 				n.startTestBuild(req)
-				time.Sleep(time.Second)
+				advanceClock(time.Second)
 			}
 			close(finish)
 			first, second := n.await("b-1"), n.await("b-2")

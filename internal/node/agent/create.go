@@ -136,7 +136,7 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 	if err := errors.Join(cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
 	}
-	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater()) && !o.from.MustCopyFor(o.project)
+	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater()) && !o.from.MustCopyFor(o.project) && !o.startsServices()
 	// Warm sandboxes have internet access, so a restricted create must not cause warm copies of another sandbox's processes.
 	if usesWarm && (o.internet || o.from.SandboxID == "") {
 		cr.pools.demand(o)

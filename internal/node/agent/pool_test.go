@@ -421,3 +421,16 @@ func (n *node) instancesWarm() (ids []types.SandboxID) {
 	}
 	return ids
 }
+
+func TestBootWithServicesClaimsNoWarmSandbox(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		m.cfg.WarmMin, m.cfg.WarmMax = 2, 4
+		n := m.boot()
+		n.create()
+		n.eventually("the pool is filled", func() bool { ready, _ := n.pools.Count(); return ready == 2 })
+		warm, settings := m.guests(), &agentv1.GuestSettings{Env: map[string]string{"CLOISTER_SERVICES": "auto"}}
+		if id := n.create(func(r *agentv1.CreateRequest) { r.Guest = settings }); slices.Contains(warm, id) {
+			m.t.Error("the services had to start within the timeout of a claim")
+		}
+	})
+}

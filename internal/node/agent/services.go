@@ -37,3 +37,8 @@ func (gs *guests) hasBooted(r *journal.Record) bool {
 	from, err := gs.sourceOf(keyOf(r))
 	return err == nil && from.Kind != types.CheckpointMemory
 }
+
+// startsServices reports whether a create has to start services, which takes longer than the claim of a warm sandbox may.
+func (o *createSpec) startsServices() bool {
+	return o.from.Kind != types.CheckpointMemory && recipe.HasServices(o.guest.Env)
+}

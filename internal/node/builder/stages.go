@@ -20,11 +20,11 @@ type stageResult struct {
 	layers []string
 }
 
-func (r *run) inspectStage(ctx context.Context, name string, read func(*tree.Tree) error) error {
-	if digest := r.stages[name].image; digest != "" {
+func (r *run) inspectStage(ctx context.Context, stage string, read func(*tree.Tree) error) error {
+	if digest := r.stages[stage].image; digest != "" {
 		return r.images.Inspect(ctx, digest, read)
 	}
-	return r.images.InspectLayers(ctx, r.stages[name].layers, read)
+	return r.images.InspectLayers(ctx, r.stages[stage].layers, read)
 }
 
 // runStages runs all stages. The last one runs in r itself.

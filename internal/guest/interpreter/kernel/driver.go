@@ -151,7 +151,7 @@ func (s *stream) follow() {
 			if err := s.read(fd); err != nil {
 				return !errors.Is(err, syscall.EAGAIN)
 			}
-			time.Sleep(time.Millisecond) // waking up for each line would slow down a loop that prints
+			time.Sleep(time.Millisecond) //nolint:forbidigo // Waking up for each line would slow down a loop that prints.
 		}
 	})
 }
