@@ -23,7 +23,7 @@ const vmTimeout = 8 * time.Minute
 func TestKernelWireGuard(t *testing.T) {
 	harness.NeedRoot(t)
 	m := emulator.New(t, "wireguard", "vxlan", "veth", "tun", "nft_chain_nat", "nft_nat", "nft_masq", "nft_ct", "nft_hash", "nft_connlimit", "nft_fib_inet",
-		"nf_conntrack_netlink")
+		"nf_conntrack_netlink", "nft_reject_inet", "nft_log", "nft_limit", "nfnetlink_log")
 	root := m.File("root")
 	emulator.System(t, root, "nftables")
 	emulator.Output(t, root, "ln", "-s", "../sbin/nft", "bin") // the VM's PATH has only /bin
@@ -43,7 +43,7 @@ func TestKernelWireGuard(t *testing.T) {
 	ended := m.Boot(t, vmTimeout)
 	said, err := os.ReadFile(m.File("results"))
 	ok := ended == nil && err == nil && strings.Count(string(said), ": status 0\n") == strings.Count(suite.String(), "\n")
-	if !ok || strings.Contains(string(said), "--- SKIP") || !strings.Contains(string(said), "by a link of type wireguard") {
+	if !ok || strings.Contains(string(said), "--- SKIP") || !strings.Contains(string(said), "tunnel link type: wireguard") {
 		console, _ := os.ReadFile(m.File("console")) // may be missing
 		t.Errorf("%v, %v; VM output:\n%s\nconsole:\n%s", ended, err, said, console)
 	}
