@@ -61,7 +61,7 @@ func must[T any](v T, err error) T {
 }
 
 func TestDisk(t *testing.T) {
-	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin")
+	t.Setenv("PATH", "/usr/bin:/usr/sbin:/bin:/sbin")
 	const everything = "id key state lesson deleted"
 	for name, test := range map[string]struct {
 		head                 []byte
