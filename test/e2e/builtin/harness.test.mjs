@@ -2,7 +2,7 @@
 import { Sandbox, Template } from 'e2b'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { removeTemplates, unique, using } from '../sdk/support.mjs'
+import { cloister, eventually, removeTemplates, unique, using } from '../sdk/support.mjs'
 
 const day = 24 * 3600_000
 const root = { user: 'root', timeoutMs: 0 }
@@ -38,4 +38,10 @@ test('concurrent trials build their tasks and run them', async (t) => {
     })
   }
   await Promise.all([tasks[0], tasks[0], tasks[1]].map(trial))
+
+  await using(Sandbox.create(environment), async (s) => {
+    await cloister('sandbox', 'restart', s.sandboxId)
+    const check = 'docker ps && redis-cli ping && sudo -iu postgres psql -c "select 1" && curl -sf localhost'
+    await eventually(() => s.commands.run(check, root).catch(() => false), 'the services after a restart', 120_000)
+  })
 })
