@@ -131,8 +131,7 @@ class Kernel(IPythonKernel):
         """Touches the memory that most uses of pandas need."""
         import pandas
 
-        frame = pandas.read_csv(io.StringIO("name,n\na,3\nb,4"))
-        return pandas.DataFrame({"total": [frame.n.sum()]})
+        return pandas.DataFrame({"n": [3, 4], "x": [0.5, 1.5]}).n.sum()
 
     def preload(self):
         """Does the slow first-time work of the usual libraries before a template's checkpoint."""
