@@ -38,9 +38,12 @@ func TestMessages(t *testing.T) {
 			ok      bool
 			dials   int
 		}{
-			{"first", true, 1}, {"second", true, 1}, {"late", false, 1},
+			{"first", true, 1},
+			{"second", true, 1},
+			{"late", false, 1},
 			{"rejected", false, 2}, // the late acknowledgment must not count for it
-			{strings.Repeat("x", maxMessage+1), false, 3}, {"last", true, 4},
+			{strings.Repeat("x", maxMessage+1), false, 3},
+			{"last", true, 4},
 		} {
 			if err := m.send(t.Context(), "a", []byte(step.message), time.Now().Add(time.Second)); (err == nil) != step.ok || dials != step.dials {
 				t.Errorf("%.10s: %v after %d dials", step.message, err, dials)

@@ -62,7 +62,8 @@ func (s *server) serveWarmUp(ctx context.Context, c *codeContext, k *kernel.Kern
 	}
 	srv := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(warmUpDelay) //nolint:forbidigo // The caller has already disconnected.
-		if env, err := s.sandboxEnv(ctx, ""); err == nil { // otherwise the sandbox has been claimed, or is the copy of a user's
+		// This fails if the sandbox has been claimed, or is the copy of a user's sandbox.
+		if env, err := s.sandboxEnv(ctx, ""); err == nil {
 			out := startResponse(w)
 			defer out.end()
 			c.warmUp(ctx, k, env, out)
