@@ -19,8 +19,8 @@ import (
 const (
 	// maxAutoPauses is how often an automatic pause is tried before it falls back to saving only the files.
 	maxAutoPauses = 3
-	// autoPauseRetry is how long a sandbox keeps running after that has failed too.
-	autoPauseRetry = 5 * time.Minute
+	// If that fails too, the sandbox keeps running for a time that doubles between these limits.
+	minAutoPauseRetry, maxAutoPauseRetry = 5 * time.Second, 5 * time.Minute
 )
 
 // Pause saves a running sandbox and frees its CPU and memory.
@@ -188,7 +188,8 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 	if err == nil || in.record().State != types.StateRunning {
 		return nil // any remaining work is scheduled for a retry
 	}
-	if tries := in.pauseFailed(now()); tries < maxAutoPauses && !errors.Is(err, errdefs.ErrUnsupported) {
+	tries := in.pauseFailed(now())
+	if tries < maxAutoPauses && !errors.Is(err, errdefs.ErrUnsupported) {
 		return err
 	}
 	if r.AutoPauseKind != types.CheckpointFiles { // saving only the files needs far less memory, disk and time
@@ -197,18 +198,19 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 			return nil
 		}
 	}
-	return sv.postponePause(ctx, in, err)
+	doublings := min(max(0, tries-maxAutoPauses), 16)
+	return sv.postponePause(ctx, in, min(minAutoPauseRetry<<doublings, maxAutoPauseRetry), err)
 }
 
 // postponePause extends the timeout of a sandbox that cannot be saved, and reports why.
 //
 // Preconditions: the caller holds in.op.
-func (sv *saver) postponePause(ctx context.Context, in *instance, cause error) error {
+func (sv *saver) postponePause(ctx context.Context, in *instance, delay time.Duration, cause error) error {
 	r := in.record()
 	in.setExpireNow(false)
-	r.EndAt = now().Add(autoPauseRetry)
+	r.EndAt = now().Add(delay)
 	r.Generation++
-	message := fmt.Sprintf("the automatic pause failed, and is retried in %s: %.*s", autoPauseRetry, maxReasonBytes, cause.Error())
+	message := fmt.Sprintf("the automatic pause failed, and is retried in %s: %.*s", delay, maxReasonBytes, cause.Error())
 	return sv.put(ctx, in, r, journal.Change{Type: "timeout_set", Time: now(), Sandbox: r.Sandbox, Message: message})
 }
 

@@ -203,6 +203,21 @@ func TestAutoPauseFallsBackToFiles(t *testing.T) {
 	})
 }
 
+func TestAutoPauseSoonAfterABriefFailure(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		n := m.boot()
+		id := n.create(func(r *agentv1.CreateRequest) { r.AutoPause, r.Timeout = true, durationpb.New(time.Minute) })
+		m.host.OnSave(func(types.SandboxID, engine.SaveSpec) error { return errdefs.Unavailablef("the disk is full") })
+		advanceClock(70 * time.Second)
+		m.host.OnSave(nil)
+		advanceClock(20 * time.Second)
+		if got := n.state(id); got != "paused: timeout" {
+			m.t.Errorf("20 seconds after the disk has free space again: %s", got)
+		}
+		n.verify()
+	})
+}
+
 func TestAutoPause(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		t := m.t
