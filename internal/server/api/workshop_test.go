@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/api"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -147,6 +148,24 @@ func TestWorkshopEnds(t *testing.T) {
 	}
 	if w := host.do("POST", "/v1/workshops/"+id+"/join", text(t, client.JoinWorkshopRequest{Token: link})); w.Code != http.StatusForbidden {
 		t.Errorf("join after the workshop ended: %d %s", w.Code, w.Body)
+	}
+}
+
+// A server crash can leave a sandbox that no participant's record names.
+func TestEndKillsALostSandboxWithoutAParticipant(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	host, made := newWorkshop(t, c, client.CreateWorkshopRequest{Name: "python", Places: 1, Deadline: time.Now().Add(time.Hour)})
+	box := decode[client.Sandbox](t, host.do("POST", "/v1/sandboxes", "{}"))
+	c.Cluster.Index.Change(types.SandboxID(box.ID), time.Now(), func(e *cluster.Entry) bool {
+		e.Sandbox.Metadata = map[string]string{types.KeyWorkshop: made.ID}
+		e.Sandbox.State, e.StateBeforeLoss = types.StateLost, types.StateRunning
+		return true
+	})
+	if w := host.do("DELETE", "/v1/workshops/python", ""); box.ID == "" || w.Code != http.StatusNoContent {
+		t.Fatalf("sandbox %q: %d %s", box.ID, w.Code, w.Body)
+	}
+	if w := host.do("GET", "/v1/sandboxes/"+box.ID, ""); w.Code != http.StatusNotFound {
+		t.Errorf("the sandbox would return with its node: %s", w.Body)
 	}
 }
 

@@ -326,12 +326,12 @@ func (x *Index) CountByProject() map[types.Project]int {
 	return out
 }
 
-// mayReturn reports whether a sandbox is marked lost only because its node is down.
+// mayReturn reports whether a sandbox is marked lost only because its node is down, or has already returned.
 func (x *Index) mayReturn(id types.SandboxID) bool {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	e, ok := x.byID[id]
-	return ok && IsLostWithNode(e)
+	return ok && (IsLostWithNode(e) || !e.Sandbox.State.Ended())
 }
 
 // OnNode returns the listed sandboxes on a node for which want returns true, the oldest first. It visits only that node's sandboxes. want

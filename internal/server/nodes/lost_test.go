@@ -1,7 +1,9 @@
 package nodes_test
 
 import (
+	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -154,6 +156,28 @@ func TestMovedLostSandboxSurvivesTheLeader(t *testing.T) {
 		c.restart(t)
 		if got, err := c.Sandboxes.Get(t.Context(), c.id); err != nil || got.State != types.StateLost {
 			t.Errorf("the next leader has the sandbox as %q, %v", got.State, err)
+		}
+	})
+}
+
+// hookedContext calls hook before it returns a value. A lookup reads its project from the context after it has read the index.
+type hookedContext struct {
+	context.Context //nolint:containedctx // It is a context.
+	hook            func()
+}
+
+func (c hookedContext) Value(key any) any {
+	c.hook()
+	return c.Context.Value(key)
+}
+
+func TestSandboxThatReturnsDuringALookupIsNotGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLossCluster(t)
+		c.nodeGoesDown()
+		_, err := c.Server.Cluster.Live(hookedContext{t.Context(), sync.OnceFunc(func() { c.Join(t, c.Node) })}, c.id)
+		if got := servertest.StateOf(t, c.Cluster, c.id); got != types.StateRunning || errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("the sandbox is %s, and its lookup returned %v", got, err)
 		}
 	})
 }

@@ -260,7 +260,7 @@ func (ws *Manager) sweep(ctx context.Context, w *types.Workshop) error {
 		return err
 	}
 	for _, box := range left.Sandboxes {
-		if !box.State.Ended() {
+		if !box.State.Ended() || box.State == types.StateLost { // it may return with its node
 			err = errors.Join(err, unless(ws.cfg.Control.Kill(types.InProject(ctx, w.Project), box.ID), errdefs.ErrNotFound))
 		}
 	}
