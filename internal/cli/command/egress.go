@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // EgressFlags are the flags that set outbound rules.
@@ -36,15 +37,17 @@ func (f *EgressFlags) Add(c *cobra.Command) {
 type destinations struct{ pflag.Value }
 
 // Set is part of pflag.Value.
-func (d destinations) Set(text string) error {
+func (d destinations) Set(text string) (err error) {
+	content := []byte(text)
 	if path, ok := strings.CutPrefix(text, "@"); ok {
-		content, err := os.ReadFile(path) //nolint:gosec // the user's own
-		if err != nil {
+		if content, err = os.ReadFile(path); err != nil { //nolint:gosec // the user's own
 			return err
 		}
-		text = string(content)
 	}
-	lines := strings.FieldsFunc(strings.TrimPrefix(text, "\ufeff"), func(c rune) bool { return c == '\r' || c == '\n' })
+	if content, err = textfile.Decode(content); err != nil {
+		return err
+	}
+	lines := strings.Split(string(content), "\n")
 	for i := range lines {
 		lines[i], _, _ = strings.Cut(lines[i], "#")
 	}

@@ -30,3 +30,17 @@ func TestDestinationsFromFiles(t *testing.T) {
 		}
 	}
 }
+
+// The operator > of Windows PowerShell writes UTF-16.
+func TestDestinationsFromUTF16(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "list")
+	if err := os.WriteFile(file, []byte("\xff\xfea\x00.\x00b\x00\r\x00\n\x00"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var flags EgressFlags
+	c := &cobra.Command{}
+	flags.Add(c)
+	if err := c.Flags().Set("allow-out", "@"+file); err != nil || strings.Join(flags.allow, " ") != "a.b" {
+		t.Errorf("%q, error %v", flags.allow, err)
+	}
+}
