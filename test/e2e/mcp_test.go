@@ -23,7 +23,11 @@ type mcpClient struct {
 
 func connectMCP(t *testing.T, d *harness.Daemon, flags ...string) mcpClient {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"--data-dir", d.DataDir(), "mcp"}, flags...)...)
+	return connectMCPCommand(t, exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"--data-dir", d.DataDir(), "mcp"}, flags...)...))
+}
+
+func connectMCPCommand(t *testing.T, cmd *exec.Cmd) mcpClient {
+	t.Helper()
 	s, err := mcp.NewClient(&mcp.Implementation{Name: "test"}, nil).Connect(t.Context(), &mcp.CommandTransport{Command: cmd, TerminateDuration: time.Minute}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -110,4 +114,19 @@ func TestMCPServer(t *testing.T) {
 	if left, _, err := d.Client().ListSnapshots(t.Context(), client.ListSnapshotsOptions{}); err != nil || len(left) != 0 {
 		t.Errorf("got %+v, %v; want no snapshots", left, err)
 	}
+	t.Run("key of root", func(t *testing.T) { testMCPKeyOfRoot(t, d) })
+}
+
+// An agent that runs as root has only the permissions of the key in its configuration.
+func testMCPKeyOfRoot(t *testing.T, d *harness.Daemon) {
+	key, err := d.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "agent", Role: "sandboxes"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), harness.Binary(t), "mcp", "--template", "base")
+	cmd.Env = []string{"CLOISTER_DATA_DIR=" + d.DataDir(), "CLOISTER_API_KEY=" + key.Secret}
+	c := connectMCPCommand(t, cmd)
+	c.ok("run_command", args{"command": "echo allowed"}, "allowed")
+	mustCLI(t, d, "key", "revoke", key.ID)
+	c.fails("create_sandbox", args{}, "key")
 }

@@ -27,6 +27,8 @@ type Target struct {
 	Root bool
 	// KeyVariable names the environment variable that holds an API key, if any. A key takes precedence over a session.
 	KeyVariable string
+	// PreferKey makes root use a key from the environment instead of the socket.
+	PreferKey bool
 	// environURL is the API URL from the environment.
 	environURL string
 	// conns lists the connections that Close closes.
@@ -167,7 +169,7 @@ func (t *Target) useSocket() bool {
 		return false
 	case t.Flagged("data-dir"):
 		return t.Root
-	case t.APIURL != "", t.isRemoteDomain():
+	case t.APIURL != "", t.isRemoteDomain(), t.PreferKey && t.key != "":
 		return false
 	case t.key == "":
 		return t.Root

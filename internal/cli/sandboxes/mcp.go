@@ -36,6 +36,7 @@ func (sc sandboxCommands) mcpCommand() *cobra.Command {
 			if err := egress.apply(&cfg.Sandbox); err != nil {
 				return err
 			}
+			sc.Target.PreferKey = true // the key in an agent's configuration must limit the agent
 			cn, err := sc.Target.Connect()
 			if err != nil {
 				return err
