@@ -20,7 +20,7 @@ func TestRevokeKeyByNameIDOrValue(t *testing.T) {
 		}
 		called := map[string]string{"name": "agents", "id": k.ID, "value": k.Secret, "value with a line end": k.Secret + "\r\n"}[by]
 		r := w.do("key", "revoke", called)
-		if r.code != 0 || !strings.Contains(r.out, k.ID) || !strings.Contains(r.err, "cloister key show "+k.ID) || strings.Contains(r.out+r.err, k.Secret) {
+		if r.code != 0 || !strings.Contains(r.out, k.ID) || strings.Contains(r.err, "key show") || strings.Contains(r.out+r.err, k.Secret) {
 			t.Errorf("revoke by %s: %+v; want the key revoked and its ID printed", by, r)
 		}
 		if r := w.do("key", "revoke", called); r.code == 0 || strings.Contains(r.out+r.err, k.Secret) {
@@ -29,6 +29,18 @@ func TestRevokeKeyByNameIDOrValue(t *testing.T) {
 	}
 	if r := w.do("key", "create", "x", "--role", ""); r.code != exitUsage || !strings.Contains(r.err, "--role is empty") {
 		t.Errorf("an empty role: %+v", r)
+	}
+}
+
+func TestRevokeNamesTheAccessThatRemains(t *testing.T) {
+	w := newWorld(t)
+	var k client.CreatedKey
+	if err := json.Unmarshal([]byte(w.must("key", "create", "parent", "--role", "admin", "-o", "json")), &k); err != nil {
+		t.Fatal(err)
+	}
+	w.must("key", "create", "child", "--role", "sandboxes", "--api-key", k.Secret)
+	if r := w.do("key", "revoke", k.ID); !strings.Contains(r.err, "cloister key show "+k.ID) || !strings.Contains(w.must("key", "show", k.ID), "child") {
+		t.Errorf("%+v; want the command that lists the key child", r)
 	}
 }
 

@@ -211,7 +211,9 @@ func (a iamCommands) keyRevoke() *cobra.Command {
 			}
 			return a.Print(map[string]string{"revoked": k.ID}, func(w io.Writer) {
 				command.Row(w, "key "+k.ID, k.Name, "revoked")
-				_, _ = fmt.Fprintf(a.Err, "Access issued with this key stays valid: `cloister key show %s` lists it.\n", k.ID)
+				if _, err := cn.API.GetKey(c.Context(), k.ID); !client.IsNotFound(err) { // a revoked key is found only if it has descendants
+					_, _ = fmt.Fprintf(a.Err, "Access issued with this key stays valid: `cloister key show %s` lists it.\n", k.ID)
+				}
 			})
 		},
 	}
