@@ -11,15 +11,19 @@ async function cell(s, code) {
   if (error) throw new Error(error.value)
 }
 
-const firstUse = {
-  base: (s) => s.commands.run('true'),
-  'code-interpreter-v1': (s) => cell(s, 'import pandas as pd\npd.DataFrame({"a": [1, 2]}).a.sum()'),
-}
+// The warm-up of a pooled interpreter runs the code path of the first cell, but not that of the second.
+const sum = 'import pandas as pd\npd.DataFrame({"a": [1, 2]}).a.sum()'
+const table = 'import io, pandas as pd\npd.read_csv(io.StringIO("k,v\\na,1\\nb,2\\na,3")).groupby("k").mean()'
+const firstUses = [
+  ['base', 'base', (s) => s.commands.run('true')],
+  ['sum', 'code-interpreter-v1', (s) => cell(s, sum)],
+  ['table', 'code-interpreter-v1', (s) => cell(s, table)],
+]
 for (let round = 0; round < 21; round++) {
-  for (const [template, use] of Object.entries(firstUse)) {
-    await sleep(template === 'base' ? 1500 : 500) // the pool of the other template refills and warms up
+  for (const [name, template, use] of firstUses) {
+    await sleep(name === 'sum' ? 500 : 1500) // the previous template's pool refills and warms up
     const start = performance.now()
-    await using(Sandbox.create(template), (s) => use(s).then(() => record(`${template}-first-ms`, start)))
+    await using(Sandbox.create(template), (s) => use(s).then(() => record(`${name}-first-ms`, start)))
   }
 }
 await using(Sandbox.create(), async (s) => {
