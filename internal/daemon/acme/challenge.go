@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/caddyserver/certmagic"
 	"github.com/libdns/libdns"
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/miekg/dns"
@@ -48,7 +47,7 @@ type txtRecord struct{ zone, name, value string }
 type provider func(ctx context.Context, r txtRecord, add bool) error
 
 // providerOf returns nil if the settings name no external DNS server.
-func providerOf(cfg *config.Config) certmagic.DNSProvider {
+func providerOf(cfg *config.Config) provider {
 	switch {
 	case cfg.ACMEHook != "":
 		return byHook(cfg.ACMEHook)

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -58,7 +59,7 @@ func NewIssuer(cfg *config.Config, docs Documents, log *slog.Logger) (*Issuer, e
 func (i *Issuer) Run(ctx context.Context) {
 	cache, magic := i.newManager(ctx)
 	defer cache.Stop()
-	name := "*." + socket.Hostname(i.cfg.Domain)
+	name := "*." + strings.ToLower(strings.TrimSuffix(socket.Hostname(i.cfg.Domain), "."))
 	for err := magic.ManageAsync(ctx, []string{name}); err != nil; err = magic.ManageAsync(ctx, []string{name}) {
 		i.log.ErrorContext(ctx, "cannot load the public certificate; retrying", slog.Any("err", err))
 		if !retry.Wait(ctx, time.Minute) {
@@ -87,6 +88,7 @@ func (i *Issuer) newManager(ctx context.Context) (*certmagic.Cache, *certmagic.C
 	magic = certmagic.New(cache, certmagic.Config{Storage: &storage{docs: i.docs}, Logger: log, DisableStorageCheck: true, OCSP: certmagic.OCSPConfig{DisableStapling: true}})
 	issuer := certmagic.ACMEIssuer{CA: i.cfg.ACMEDirectory, Email: i.cfg.ACMEEmail, Agreed: true, TrustedRoots: i.roots, DNS01Solver: ownServers{i}, Logger: log}
 	if provider := providerOf(i.cfg); provider != nil {
+		provider = followAliases(provider, certmagic.RecursiveNameservers(i.cfg.ACMEResolvers))
 		issuer.DNS01Solver = &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{DNSProvider: provider, Resolvers: i.cfg.ACMEResolvers, Logger: log}}
 	}
 	magic.Issuers = []certmagic.Issuer{certmagic.NewACMEIssuer(magic, issuer)}

@@ -1,6 +1,7 @@
 package acme_test
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -145,15 +146,24 @@ func TestOwnDNSServerAndRenewal(t *testing.T) {
 
 func TestExternalDNSServer(t *testing.T) {
 	t.Parallel()
-	for name, tc := range map[string]struct{ key, hook, failure string }{
-		"update":      {key: "HMAC-SHA256:Acme:" + keySecret},
+	const key = "HMAC-SHA256:Acme:" + keySecret
+	for name, tc := range map[string]struct {
+		key, hook, domain, failure string
+		aliases                    map[string]string
+	}{
+		"update":      {key: key},
+		"capitals":    {key: key, domain: strings.ToUpper(domain)},
+		"final dot":   {key: key, domain: domain + ".:3002"},
+		"delegation":  {key: key, aliases: map[string]string{recordName: "a." + zoneName, "a." + zoneName: "b." + otherZone}},
+		"wildcard":    {key: key, aliases: map[string]string{"*." + domain + ".": "balancer.cloud.test."}},
 		"wrong key":   {key: "hmac-sha256:acme:d3Jvbmc=", failure: "with NOTAUTH; check acme-dns-key"},
 		"hook":        {hook: `case $1 in present) printf %s "$3" >"$2" ;; cleanup) rm "$2" ;; esac`},
 		"broken hook": {hook: "echo no credentials >&2; exit 3", failure: "present: exit status 3: no credentials"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c, z := newCluster(t), startZone(t)
+			c, z := newCluster(t), startZone(t, tc.aliases)
+			c.cfg.Domain = cmp.Or(tc.domain, c.cfg.Domain)
 			if c.cfg.ACMEDNSServer, c.cfg.ACMEDNSKey = z.addr, tc.key; tc.hook != "" {
 				c.cfg.ACMEHook = c.dir + "/hook"
 				if err := os.WriteFile(c.cfg.ACMEHook, []byte("#!/bin/sh\ncd "+z.dir+"\n"+tc.hook), 0o700); err != nil {
@@ -167,7 +177,7 @@ func TestExternalDNSServer(t *testing.T) {
 				return
 			}
 			first := c.awaitCertificate("")
-			if _, err := os.Stat(filepath.Join(z.dir, recordName)); err == nil {
+			if len(must(os.ReadDir(z.dir))) > 0 {
 				t.Error("the TXT record remains")
 			}
 
