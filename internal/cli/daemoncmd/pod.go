@@ -55,6 +55,9 @@ func (p *pod) start(c *cobra.Command, role string) error {
 		kube.Guard(ctx, p.release, p.server, net.DefaultResolver.LookupHost)
 		return nil
 	case role == "purge":
+		if _, running := datadir.HolderOf("/proc/1/root" + p.Target.DataDir); running { // the pod shares the host's PID namespace
+			return fmt.Errorf("a daemon on this host still uses %s: run `helm uninstall` first", p.Target.DataDir)
+		}
 		return p.onHost(ctx, true, "down", "--purge", "--force")
 	case role == "node" && p.resolver == "":
 		resolver, err := kube.PodResolver()
@@ -90,7 +93,7 @@ func (p *pod) onHost(ctx context.Context, temporary bool, args ...string) error 
 }
 
 func (p *pod) runServer(c *cobra.Command, s *settings, o join.Options) (err error) {
-	controller := &kube.Controller{Cluster: client.NewLocal(datadir.SocketPath(s.DataDir)), Release: p.release, Pod: s.NodeName, Servers: p.servers}
+	controller := &kube.Controller{Cluster: client.NewLocal(datadir.SocketPath(s.DataDir)), Release: p.release, Pod: s.NodeName, Version: p.Version, Servers: p.servers}
 	defer controller.Cluster.Close()
 	if controller.Kubernetes, err = kube.InCluster(net.JoinHostPort(p.Getenv("KUBERNETES_SERVICE_HOST"), p.Getenv("KUBERNETES_SERVICE_PORT"))); err != nil {
 		return err

@@ -85,7 +85,7 @@ func (a *API) call(ctx context.Context, method, path string, in, out any) error 
 type object struct {
 	Metadata struct {
 		Name              string
-		Labels            map[string]string
+		Annotations       map[string]string
 		DeletionTimestamp string
 	}
 	Spec   struct{ NodeName string }

@@ -28,6 +28,7 @@ type Controller struct {
 	Cluster    *client.Client
 	// Release is the prefix of the objects' names, and Pod the name of this server.
 	Release, Pod string
+	Version      string
 	Servers      int
 	Log          *slog.Logger
 }

@@ -23,7 +23,7 @@ type HostCommand struct {
 	Binary        string
 	Args, Environ []string
 	Output        io.Writer
-	// Temporary deletes the copy afterwards.
+	// Temporary deletes the copy and the cgroup of LeavePod afterwards.
 	Temporary bool
 }
 
@@ -51,7 +51,7 @@ func (h *HostCommand) runOnThread(ctx context.Context) error {
 		return fmt.Errorf("copy the binary to the host: %w", err)
 	}
 	if h.Temporary {
-		defer func() { _, _ = os.Remove(h.Binary), os.Remove(filepath.Dir(h.Binary)) }() // the directory may have other files
+		defer func() { _, _, _ = os.Remove(h.Binary), os.Remove(filepath.Dir(h.Binary)), os.Remove(daemonCgroup) }() // they may be in use
 	}
 	cmd := exec.CommandContext(ctx, h.Binary, h.Args...) //nolint:gosec // our own binary
 	cmd.Env, cmd.Stdout, cmd.Stderr = h.Environ, h.Output, h.Output
@@ -89,13 +89,16 @@ func copySelf(path string) error {
 	return os.Rename(to.Name(), path)
 }
 
+// daemonCgroup contains the daemon on a host with cgroups v2.
+const daemonCgroup = "/sys/fs/cgroup/cloister-daemon"
+
 // LeavePod moves this process out of the pod's cgroups, in each hierarchy. The container runtime kills whatever remains in them, and the
 // daemon's children inherit its cgroups. It also drops the pod's OOM score, for the same reason.
 func LeavePod() error {
 	const root = "/sys/fs/cgroup"
 	targets, err := filepath.Glob(root + "/*/cgroup.procs")
 	if _, v1 := os.Stat(root + "/cgroup.controllers"); v1 == nil {
-		targets, err = []string{root + "/cloister-daemon/cgroup.procs"}, os.MkdirAll(root+"/cloister-daemon", 0o750)
+		targets, err = []string{daemonCgroup + "/cgroup.procs"}, os.MkdirAll(daemonCgroup, 0o750)
 	}
 	for _, file := range targets {
 		err = errors.Join(err, os.WriteFile(file, []byte(strconv.Itoa(os.Getpid())), 0))

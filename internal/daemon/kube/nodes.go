@@ -19,20 +19,24 @@ import (
 // cordonReason marks the cordons that the controller may undo.
 const cordonReason = "cordoned in Kubernetes"
 
+// versionAnnotation is the version of the leader that created a guard. Guards thus get a new image only after a server has run it.
+const versionAnnotation = "cloister.dev/version"
+
 // action is the controller's next step for a node.
 type action string
 
 const (
-	noAction    action = ""
-	cordon      action = "cordon"
-	uncordon    action = "uncordon"
-	drain       action = "drain"
-	createGuard action = "create guard"
-	deleteGuard action = "delete guard"
+	noAction     action = ""
+	cordon       action = "cordon"
+	uncordon     action = "uncordon"
+	drain        action = "drain"
+	createGuard  action = "create guard"
+	deleteGuard  action = "delete guard"
+	replaceGuard action = "replace guard"
 )
 
-// nextAction decides on a node. guard is nil if the node has none.
-func nextAction(n *client.Node, unschedulable bool, guard *object) action {
+// nextAction decides on a node. guard is nil if the node has none, and version is that of the leader.
+func nextAction(n *client.Node, unschedulable bool, guard *object, version string) action {
 	evicted := guard != nil && guard.Metadata.DeletionTimestamp != ""
 	ended := n.Drain != nil && !n.Drain.DoneAt.IsZero()
 	moved := unschedulable && ended && n.Drain.Error == "" && n.Sandboxes == 0
@@ -45,6 +49,8 @@ func nextAction(n *client.Node, unschedulable bool, guard *object) action {
 	case evicted && !unschedulable, guard != nil && !evicted && guard.Status.Phase == "Failed":
 		return deleteGuard
 	case n.State == "down": // its sandboxes may still run
+	case guard == nil && unschedulable && n.Drain == nil: // a short --grace-period has killed the guard
+		return drain
 	case guard == nil && !drained:
 		return createGuard
 	case moved && !drained: // a drain does not move VMs, so the operator must
@@ -52,6 +58,8 @@ func nextAction(n *client.Node, unschedulable bool, guard *object) action {
 		return deleteGuard
 	case evicted && (n.Drain == nil || ended):
 		return drain
+	case guard != nil && !unschedulable && guard.Metadata.Annotations[versionAnnotation] != version:
+		return replaceGuard
 	}
 	return noAction
 }
@@ -70,7 +78,7 @@ func (c *Controller) syncNodes(ctx context.Context) error {
 	for _, n := range nodes {
 		if n.Labels[releaseLabel] == c.Release {
 			unschedulable := slices.ContainsFunc(cordoned, func(o object) bool { return o.Metadata.Name == n.Name })
-			err = errors.Join(err, c.apply(ctx, nextAction(&n, unschedulable, guardOf[n.Name]), &n, guardOf[n.Name]))
+			err = errors.Join(err, c.apply(ctx, nextAction(&n, unschedulable, guardOf[n.Name], c.Version), &n, guardOf[n.Name]))
 			delete(guardOf, n.Name)
 		}
 	}
@@ -91,6 +99,8 @@ func (c *Controller) apply(ctx context.Context, a action, n *client.Node, guard 
 		_, err = c.Cluster.DrainNode(ctx, n.ID, client.DrainNodeRequest{Reason: n.CordonReason})
 	case createGuard:
 		err = c.createGuard(ctx, n)
+	case replaceGuard:
+		err = errors.Join(c.apply(ctx, deleteGuard, n, guard), c.createGuard(ctx, n))
 	case deleteGuard:
 		err = c.Kubernetes.call(ctx, http.MethodDelete, c.Kubernetes.path("pods/"+guard.Metadata.Name+"?gracePeriodSeconds=0"), nil, nil)
 	}
@@ -101,16 +111,21 @@ func (c *Controller) apply(ctx context.Context, a action, n *client.Node, guard 
 func (c *Controller) createGuard(ctx context.Context, n *client.Node) error {
 	var from struct {
 		Metadata struct{ Name, UID string }
-		Template struct{ Metadata, Spec map[string]any }
+		Template struct {
+			Metadata struct{ Labels, Annotations map[string]string }
+			Spec     map[string]any
+		}
 	}
-	from.Template.Metadata, from.Template.Spec = map[string]any{}, map[string]any{}
+	pod := &from.Template
+	pod.Metadata.Annotations, pod.Spec = map[string]string{versionAnnotation: c.Version}, map[string]any{"nodeName": n.Name} // the template adds to both
 	if err := c.Kubernetes.call(ctx, http.MethodGet, c.Kubernetes.path("podtemplates/"+c.Release+"-guard"), nil, &from); err != nil {
 		return err
 	}
-	pod := from.Template
-	pod.Spec["nodeName"], pod.Metadata["name"] = n.Name, from.Metadata.Name+"-"+n.ID
-	pod.Metadata["ownerReferences"] = []map[string]any{{"apiVersion": "v1", "kind": "PodTemplate", "name": from.Metadata.Name, "uid": from.Metadata.UID, "controller": true}}
-	return c.Kubernetes.call(ctx, http.MethodPost, c.Kubernetes.path("pods"), map[string]any{"metadata": pod.Metadata, "spec": pod.Spec}, nil)
+	metadata := map[string]any{
+		"name": from.Metadata.Name + "-" + n.ID, "labels": pod.Metadata.Labels, "annotations": pod.Metadata.Annotations,
+		"ownerReferences": []map[string]any{{"apiVersion": "v1", "kind": "PodTemplate", "name": from.Metadata.Name, "uid": from.Metadata.UID, "controller": true}},
+	}
+	return c.Kubernetes.call(ctx, http.MethodPost, c.Kubernetes.path("pods"), map[string]any{"metadata": metadata, "spec": pod.Spec}, nil)
 }
 
 // guardTimeout is how long an evicted guard waits after an uninstall.

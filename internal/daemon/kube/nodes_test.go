@@ -11,7 +11,8 @@ import (
 )
 
 func TestNextAction(t *testing.T) {
-	running, evicted, failed := &object{}, &object{}, &object{}
+	running, evicted, failed, old := &object{}, &object{}, &object{}, &object{}
+	old.Metadata.Annotations = map[string]string{versionAnnotation: "0.3.0"}
 	evicted.Metadata.DeletionTimestamp, failed.Status.Phase = "2026-01-01T00:00:00Z", "Failed"
 	done, timedOut := &client.Drain{DoneAt: time.Unix(1, 0)}, &client.Drain{DoneAt: time.Unix(1, 0), Error: "timed out"}
 	for name, tc := range map[string]struct {
@@ -22,6 +23,8 @@ func TestNextAction(t *testing.T) {
 	}{
 		"new node":                     {want: createGuard},
 		"steady":                       {guard: running},
+		"upgrade":                      {guard: old, want: replaceGuard},
+		"upgrade of a cordoned node":   {client.Node{Cordoned: true}, true, old, noAction},
 		"host is gone":                 {node: client.Node{State: "down"}},
 		"kubelet rejected the guard":   {guard: failed, want: deleteGuard},
 		"guard deleted by hand":        {guard: evicted, want: deleteGuard},
@@ -37,13 +40,14 @@ func TestNextAction(t *testing.T) {
 		"all VMs are stopped":          {client.Node{Cordoned: true, Drain: done, VMs: 1}, true, evicted, deleteGuard},
 		"guard lost while a VM runs":   {client.Node{Cordoned: true, Drain: done, VMs: 1, VMMemoryBytes: 1 << 30}, true, nil, createGuard},
 		"lost sandboxes may still run": {client.Node{Cordoned: true, Drain: done, State: "down"}, true, evicted, noAction},
-		"guard lost before the drain":  {node: client.Node{Cordoned: true}, unschedulable: true, want: createGuard},
+		"a short grace period":         {client.Node{Cordoned: true}, true, nil, drain},
+		"guard lost during the drain":  {client.Node{Cordoned: true, Drain: &client.Drain{}}, true, nil, createGuard},
 		"the node's daemon is down":    {client.Node{Cordoned: true, State: "down"}, true, evicted, noAction},
 		"drained node gets no guard":   {node: client.Node{Cordoned: true, Drain: done}, unschedulable: true},
 		"kubectl uncordon":             {node: client.Node{Cordoned: true, CordonReason: cordonReason}, want: uncordon},
 		"an operator's cordon remains": {node: client.Node{Cordoned: true, CordonReason: "new disk"}, guard: running},
 	} {
-		if got := nextAction(&tc.node, tc.unschedulable, tc.guard); got != tc.want {
+		if got := nextAction(&tc.node, tc.unschedulable, tc.guard, ""); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
