@@ -1,7 +1,7 @@
 image:
   # Where you pushed the result of `make image`.
   repository: cloister
-  # The default is the chart's version.
+  # A tag or a digest. The default is the chart's version.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -17,7 +17,7 @@ settings: {}
 settingsSecret: ""
 
 server:
-  # 1, 3 or 5.
+  # 1, 3 or 5. An upgrade cannot lower it.
   replicas: 3
   storage:
     size: 20Gi
@@ -66,6 +66,8 @@ proxy:
 tls:
   # A TLS Secret for *.DOMAIN, such as one from cert-manager. An Ingress uses it. Without an Ingress or a Gateway, the pods do, on port 443.
   secretName: ""
+  # A ConfigMap with the PEM files of private CAs, which servers, proxies and `helm test` then trust.
+  caConfigMap: ""
 
 ingress:
   enabled: false

@@ -14,7 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
-var update = flag.Bool("update", false, "write the reference page")
+var update = flag.Bool("update", false, "write the generated files")
 
 func load(t *testing.T, environ []string, args ...string) (*config.Config, error) {
 	t.Helper()
@@ -165,22 +165,25 @@ func TestRedacted(t *testing.T) {
 	}
 }
 
-func TestReferencePage(t *testing.T) {
-	page := filepath.Join("..", "..", "..", "docs", "reference", "config.md")
-	if *update {
-		if err := os.MkdirAll(filepath.Dir(page), 0o755); err != nil {
+func TestGeneratedFiles(t *testing.T) {
+	var names strings.Builder
+	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
+	config.Flags(flags)
+	flags.VisitAll(func(f *pflag.Flag) { names.WriteString(f.Name + "\n") })
+	for name, want := range map[string]string{"docs/reference/config.md": config.Reference(), "packaging/chart/settings.txt": names.String()} {
+		file := filepath.Join("..", "..", "..", name)
+		if *update {
+			if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		text, err := os.ReadFile(file)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(page, []byte(config.Reference()), 0o644); err != nil {
-			t.Fatal(err)
+		if diff := cmp.Diff(string(text), want); diff != "" {
+			t.Errorf("%s is out of date; regenerate it with `go test ./internal/daemon/config -update` (-file +code):\n%s", name, diff)
 		}
-	}
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(string(text), config.Reference()); diff != "" {
-		t.Errorf("the page is out of date; regenerate it with `go test ./internal/daemon/config -update` (-page +code):\n%s", diff)
 	}
 }
 

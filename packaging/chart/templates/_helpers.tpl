@@ -1,3 +1,5 @@
+{{/* Helm deletes a key that a values file leaves empty. Parentheses, as in (.Values.tls).secretName, tolerate that. */}}
+
 {{/* The prefix of all names. A StatefulSet's name has at most 52 characters. */}}
 {{- define "cloister.name" -}}
 {{ ternary .Release.Name (print .Release.Name "-cloister") (contains "cloister" .Release.Name) | trunc 40 | trimSuffix "-" }}
@@ -10,12 +12,12 @@
 
 {{/* Not empty if an Ingress or a Gateway receives the clients. */}}
 {{- define "cloister.routed" -}}
-{{ if or .Values.ingress.enabled .Values.gateway.parentRefs }}{{ required "an Ingress or a Gateway needs the value domain" .Values.domain }}{{ end }}
+{{ if or (.Values.ingress).enabled (.Values.gateway).parentRefs }}{{ required "an Ingress or a Gateway needs the value domain" .Values.domain }}{{ end }}
 {{- end }}
 
 {{/* Not empty if the pods terminate TLS themselves. */}}
 {{- define "cloister.podTLS" -}}
-{{ if and (or .Values.tls.secretName .Values.settings.acme) (not (include "cloister.routed" .)) }}{{ required "TLS needs the value domain" .Values.domain }}{{ end }}
+{{ if and (or (.Values.tls).secretName (.Values.settings).acme) (not (include "cloister.routed" .)) }}{{ required "TLS needs the value domain" .Values.domain }}{{ end }}
 {{- end }}
 
 {{/* The remaining templates take a list: the root context and a component. */}}
@@ -71,7 +73,7 @@ securityContext:
 {{- if has $role (list "server" "node" "proxy") }}
 {{- $own := get $.Values $role }}
 terminationGracePeriodSeconds: 60
-nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") $own.nodeSelector | toJson }}
+nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") ($own.nodeSelector | default dict) | toJson }}
 tolerations: {{ toJson $own.tolerations }}
 priorityClassName: {{ quote $own.priorityClassName }}
 {{- if $own.affinity }}
@@ -92,7 +94,8 @@ affinity:
 {{- define "cloister.container" -}}
 {{- $ := first . }}{{ $role := last . -}}
 name: {{ $role }}
-image: {{ print $.Values.image.repository ":" ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
+{{- $tag := $.Values.image.tag | default $.Chart.AppVersion }}
+image: {{ print $.Values.image.repository (ternary "@" ":" (hasPrefix "sha256:" $tag)) $tag | quote }}
 imagePullPolicy: {{ $.Values.image.pullPolicy }}
 {{- if ne $role "test" }}
 args:
@@ -125,18 +128,21 @@ readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, time
 {{- with $.Values.settingsSecret }}
 envFrom: [secretRef: {name: {{ quote . }}}]
 {{- end }}
-{{- $settings := dict "metrics-addr" ":3009" "domain" $.Values.domain }}
+{{- $settings := dict "metrics-addr" ":3009" "domain" ($.Values.domain | default "") }}
 {{- if eq $role "node" }}
 {{- $deny := ternary (append $own.networkDeny "$(API_ADDRESSES)") $own.networkDeny $own.denyKubernetesAPI }}
-{{- $settings = merge $settings (dict "data-dir" $own.dataDir "network-deny" (print (join "," $deny) ",")) }}
+{{- $settings = merge $settings (dict "data-dir" $own.dataDir "node-address" "$(HOST_IP)" "network-deny" (print (join "," $deny) ",")) }}
 {{- else }}
 {{- $settings = merge $settings (dict "data-dir" "/data/cloister" "public-proxy-url" (include "cloister.url" (list $ "proxy"))) }}
 volumeMounts:
   - {name: data, mountPath: /data}
   - {name: tmp, mountPath: /tmp}
+{{- if ($.Values.tls).caConfigMap }}
+  - {name: ca, mountPath: /etc/pki/tls/certs} # Go trusts each file in this directory
+{{- end }}
 {{- if not (include "cloister.podTLS" $) }}
 {{- $_ := set $settings "insecure-listen" true }}
-{{- else if $.Values.tls.secretName }}
+{{- else if ($.Values.tls).secretName }}
 {{- $settings = merge $settings (dict "tls-cert" "/tls/tls.crt" "tls-key" "/tls/tls.key") }}
   - {name: tls, mountPath: /tls, readOnly: true}
 {{- end }}
@@ -154,11 +160,15 @@ env:
   - name: CLOISTER_JOIN_TOKEN
     valueFrom: {secretKeyRef: {name: {{ include "cloister.name" $ }}-members, key: {{ $role }}}}
   {{- end }}
+  {{- if eq $role "node" }}
+  - name: HOST_IP
+    valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+  {{- end }}
   {{- if $own.denyKubernetesAPI }}
   - name: API_ADDRESSES
     valueFrom: {secretKeyRef: {name: {{ include "cloister.name" $ }}-members, key: api-addresses}}
   {{- end }}
-  {{- range $name, $value := mergeOverwrite $settings $.Values.settings $own.settings }}
+  {{- range $name, $value := mergeOverwrite $settings ($.Values.settings | default dict) ($own.settings | default dict) }}
   - name: CLOISTER_{{ $name | upper | replace "-" "_" }}
     value: {{ if kindIs "slice" $value }}{{ join "," $value | quote }}{{ else if kindIs "string" $value }}{{ quote $value }}{{ else }}{{ toJson $value | quote }}{{ end }}
   {{- end }}
@@ -167,7 +177,10 @@ env:
 {{- define "cloister.volumes" -}}
 {{- $ := first . -}}
 - {name: tmp, emptyDir: {}}
-{{- if and (include "cloister.podTLS" $) $.Values.tls.secretName }}
-- {name: tls, secret: {secretName: {{ quote $.Values.tls.secretName }}}}
+{{- with ($.Values.tls).caConfigMap }}
+- {name: ca, configMap: {name: {{ quote . }}}}
+{{- end }}
+{{- if and (include "cloister.podTLS" $) ($.Values.tls).secretName }}
+- {name: tls, secret: {secretName: {{ quote ($.Values.tls).secretName }}}}
 {{- end }}
 {{- end }}

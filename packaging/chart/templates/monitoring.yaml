@@ -1,5 +1,5 @@
 {{- $metrics := list . "metrics" }}
-{{- $metadata := merge (include "cloister.metadata" $metrics | fromYaml) (dict "labels" .Values.monitoring.labels) -}}
+{{- $metadata := merge (include "cloister.metadata" $metrics | fromYaml) (dict "labels" (.Values.monitoring).labels) -}}
 apiVersion: v1
 kind: Service
 metadata: {{- include "cloister.metadata" $metrics | nindent 2 }}
@@ -9,7 +9,7 @@ spec:
   selector:
     cloister.dev/cluster: {{ include "cloister.name" . }}
   ports: [{name: metrics, port: 3009, targetPort: metrics}]
-{{- if .Values.monitoring.serviceMonitor }}
+{{- if (.Values.monitoring).serviceMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -20,14 +20,14 @@ spec:
     matchLabels: {{- include "cloister.selector" $metrics | nindent 6 }}
   endpoints: [{port: metrics}]
 {{- end }}
-{{- if .Values.monitoring.alerts }}
+{{- if (.Values.monitoring).alerts }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata: {{ toJson $metadata }}
 spec: {{- .Files.Get "monitoring/alerts.yaml" | nindent 2 }}
 {{- end }}
-{{- if .Values.monitoring.dashboard }}
+{{- if (.Values.monitoring).dashboard }}
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -1,8 +1,8 @@
 {{- $purge := list . "purge" }}
-{{- if and .Values.purge.hosts (lookup "v1" "Namespace" "" "default") }}
+{{- if and (.Values.purge).hosts (lookup "v1" "Namespace" "" "default") }}
 {{- fail "purge.hosts deletes data, and works only with `helm template --show-only templates/purge.yaml`" }}
 {{- end }}
-{{- range .Values.purge.hosts }}
+{{- range (.Values.purge).hosts }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -12,6 +12,8 @@ metadata:
   labels: {{- include "cloister.labels" $purge | nindent 4 }}
 spec:
   template:
+    metadata:
+      labels: {{- include "cloister.labels" $purge | nindent 8 }}
     spec:
       {{- include "cloister.pod" $purge | nindent 6 }}
       nodeName: {{ quote . }}

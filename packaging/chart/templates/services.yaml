@@ -21,7 +21,7 @@ spec:
   selector: {{- include "cloister.selector" (list $ $role) | nindent 4 }}
   ports:
     - name: {{ $name }}
-      port: {{ if include "cloister.podTLS" $ }}443{{ else }}{{ ternary 3000 3002 (eq $name "api") }}{{ end }}
+      port: {{ if include "cloister.podTLS" $ }}{{ (split ":" $.Values.domain)._1 | default 443 }}{{ else }}{{ ternary 3000 3002 (eq $name "api") }}{{ end }}
       targetPort: {{ $name }}
 ---
 apiVersion: policy/v1

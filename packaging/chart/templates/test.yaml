@@ -14,3 +14,7 @@ spec:
         - {name: CLOISTER_API_URL, value: {{ include "cloister.url" (list . "api") | quote }}}
         - name: CLOISTER_API_KEY
           valueFrom: {secretKeyRef: {name: {{ $name }}-admin, key: key}}
+  {{- with (.Values.tls).caConfigMap }}
+      volumeMounts: [{name: ca, mountPath: /etc/pki/tls/certs}]
+  volumes: [{name: ca, configMap: {name: {{ quote . }}}}]
+  {{- end }}
