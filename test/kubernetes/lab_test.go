@@ -20,7 +20,11 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-const chartDir = "../../packaging/chart"
+const (
+	chartDir = "../../packaging/chart"
+	// newTag is a number, which Helm must treat as a string.
+	newTag = "20270101"
+)
 
 func must[T any](value T, err error) T {
 	if err != nil {
@@ -51,7 +55,7 @@ func run(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// lab is a Kubernetes cluster of the hosts k1 and k2. It has the images lab.invalid/cloister:old and :new.
+// lab is a Kubernetes cluster of the hosts k1 and k2. It has the images of the guide, with the chart's version and newTag as tags.
 type lab struct {
 	t     *testing.T
 	net   *harness.Lab
@@ -64,23 +68,24 @@ func newLab(t *testing.T) *lab {
 	t.Helper()
 	l := &lab{t: t, net: harness.NewLab(t)}
 	share := l.net.Share()
-	for _, program := range []string{"etcd", "coredns", "helm", "kubectl", "kubelet", "kube-proxy", "kube-apiserver", "kube-scheduler", "kube-controller-manager"} {
+	for _, program := range []string{"etcd", "coredns", "traefik", "helm", "kubectl", "kubelet", "kube-proxy", "kube-apiserver", "kube-scheduler", "kube-controller-manager"} {
 		run(t, "sh", "-c", `ln -L "$0" "$1" || cp "$0" "$1"`, tool(t, program), share)
 	}
-	run(t, "cp", "-r", chartDir, "testdata/kubernetes.sh", share)
+	run(t, "cp", "-r", filepath.Dir(chartDir), "testdata/kubernetes.sh", share)
 	l.buildImages(share)
 	l.hosts = []*harness.Host{l.net.Host("k1"), l.net.Host("k2")}
 	t.Cleanup(l.logFailure)
 	for i, h := range l.hosts {
 		l.on(h, fmt.Sprintf("bash kubernetes.sh %d %s %s", i+1, l.hosts[0].Addr, l.hosts[1].Addr))
 	}
+	l.sh(`sed -i "s|^settings: {}|settings: {pool-min: 0, base-sources: 'dir:$PWD/tree'}|" packaging/chart/values.yaml`) // the lab has no registry
 	l.until("kubectl wait --for=condition=Ready node/k1 node/k2")
 	for i := range 4 { // one is a spare
 		l.sh(fmt.Sprintf(`mkdir /srv/%[1]d; kubectl create -f - <<<'apiVersion: v1
 kind: PersistentVolume
 metadata: {name: disk%[1]d}
 spec:
-  capacity: {storage: 20Gi}
+  capacity: {storage: 50Gi}
   accessModes: [ReadWriteOnce]
   local: {path: /srv/%[1]d}
   nodeAffinity: {required: {nodeSelectorTerms: [matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [k1]}]]}}'`, i))
@@ -91,8 +96,9 @@ spec:
 func (l *lab) buildImages(share string) {
 	var newer string
 	newer, l.newVersion = harness.Variant(l.t, l.t.TempDir(), "b")
-	for tag, binary := range map[string]string{"old": harness.Binary(l.t), "new": newer} {
-		run(l.t, "go", "run", "../../packaging/image", filepath.Join(share, tag+".tar"), "lab.invalid/cloister:"+tag, runtime.GOARCH+"="+binary)
+	release, _, _ := strings.Cut(l.newVersion, "+")
+	for tag, binary := range map[string]string{release: harness.Binary(l.t), newTag: newer} {
+		run(l.t, "go", "run", "../../packaging/image", filepath.Join(share, tag+".tar"), "registry.example.org/cloister:"+tag, runtime.GOARCH+"="+binary)
 	}
 	layer := filepath.Join(l.t.TempDir(), "layer")
 	run(l.t, "tar", "cf", layer, "-C", filepath.Join(share, "tree"), ".")
@@ -127,6 +133,14 @@ func (l *lab) on(h *harness.Host, script string) string {
 func (l *lab) sh(script string) string {
 	l.t.Helper()
 	return l.on(l.hosts[0], script)
+}
+
+// rejects checks that a script fails on k1 with a message.
+func (l *lab) rejects(script, message string) {
+	l.t.Helper()
+	if out, code := l.try(l.hosts[0], script); code == 0 || !strings.Contains(out, message) {
+		l.t.Fatalf("%s: exit code %d, want a failure with %q\n%s", script, code, message, out)
+	}
 }
 
 // until repeats a script on k1 until it succeeds.

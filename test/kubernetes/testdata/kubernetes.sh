@@ -14,6 +14,7 @@ if [ "$number" = 1 ]; then
 		clusters: [{name: lab, cluster: {server: "https://$first:6443", certificate-authority: $share/api.crt}}]}
 	END
 	printf 'cluster.local {\nkubernetes {\nkubeconfig %s lab\n}\n}\n' "$share/kubeconfig" >Corefile
+	printf 'test {\nhosts %s\n}\n' /etc/hosts >>Corefile
 	start etcd --data-dir /run/etcd
 	start kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$first" --service-cluster-ip-range 10.96.0.0/16 --allow-privileged \
 		--tls-cert-file "$share/api.crt" --tls-private-key-file "$share/api.key" --token-auth-file "$share/tokens.csv" --authorization-mode RBAC \
