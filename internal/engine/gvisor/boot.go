@@ -119,6 +119,7 @@ func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restor
 		return err
 	}
 	(*controlServer.of(l)).Register(memory)
+	watching.disk.Booting = (*guestKernel.of(l)).GlobalInit() == nil
 	compat.Restored(*guestKernel.of(l))
 	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
 	(*controlServer.of(l)).Register(b.first)

@@ -106,14 +106,16 @@ func buildImage(dir string) error {
 	}
 	defer func() { _ = out.Close() }() // the image is checked by its use
 	w := erofs.Create(out)
-	for _, d := range []string{"/proc", "/dev", "/sys", "/tmp", "/etc", "/srv", "/srv/d"} {
+	for _, d := range []string{"/proc", "/dev", "/sys", "/tmp", "/etc", "/srv", "/srv/d", "/srv/change"} {
 		if err := w.Mkdir(d, 0o755); err != nil {
 			return err
 		}
 	}
-	for name, content := range map[string][]byte{
-		"/guest": raw, "/etc/keep": []byte("keep"), "/etc/gone": []byte("gone"), "/srv/d/old": []byte("old"),
-	} {
+	files := map[string][]byte{"/guest": raw, "/etc/keep": []byte("keep"), "/etc/gone": []byte("gone"), "/srv/d/old": []byte("old")}
+	for _, name := range fileChanges() {
+		files["/srv/change/"+name] = []byte(name)
+	}
+	for name, content := range files {
 		if err := addFile(w, name, content); err != nil {
 			return err
 		}

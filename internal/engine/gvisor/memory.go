@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/inodes"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 )
 
@@ -62,6 +63,7 @@ type memoryWatch struct {
 
 	promised atomic.Int64 // bytes by which system calls in flight grow files in memory
 	tmpfs    tmpfsMounts
+	disk     inodes.Disk
 }
 
 // install wraps the guest's system calls. The watch starts with the first call.
@@ -79,7 +81,7 @@ func (w *memoryWatch) install() {
 func (w *memoryWatch) wakeOnReturn(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		w.begun.Do(func() {
-			w.limitFiles(t)
+			w.prepareDisk(t)
 			w.tmpfs.addSegments(t.Kernel().TaskSet().Root.Tasks()...)
 			w.tmpfs.discover(t, w.limit)
 			go w.run(t.Kernel())

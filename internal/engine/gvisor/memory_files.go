@@ -44,13 +44,16 @@ func (e *Engine) groupLimit(memory int64) int64 {
 	return memory + e.cfg.SentryBytes + fileAllowance(memory)
 }
 
-// limitFiles sets the inode limit of the guest's disk. gVisor has no option for it, and checkpoints of earlier versions have no
-// limit. A disk that is already above the limit keeps its files.
+// prepareDisk numbers the inodes of the guest's disk, and limits them. gVisor has no option for a limit, and checkpoints of earlier
+// versions have none. A disk that is already above the limit keeps its files.
 //
 // Preconditions: no task is in a system call.
-func (w *memoryWatch) limitFiles(t *kernel.Task) {
+func (w *memoryWatch) prepareDisk(t *kernel.Task) {
 	for _, fs := range t.Kernel().VFS().GetFilesystems() {
 		if upper, ok := diskOf(fs); ok {
+			if err := w.disk.Begin(t, fs); err != nil {
+				fmt.Fprintln(os.Stderr, "sentry: number the files:", err) // they retain gVisor's numbers
+			}
 			if err := limitInodes(t, upper, uint64(maxFiles(w.limit))); err != nil { //nolint:gosec // positive
 				fmt.Fprintln(os.Stderr, "sentry: limit the number of files:", err) // rejectMetadata still applies
 			}

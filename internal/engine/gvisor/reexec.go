@@ -67,6 +67,7 @@ func Maybe() {
 	mapped.Install()
 	mounts.Install()
 	watching.guardMetadata() // after mounts.Install, which replaces open
+	watching.disk.Install()
 	start.directories = dircache.Install(isDisk)
 	start.first = tuning.Install()
 	cli.Run(nil, map[util.SubCommand]string{start: ""}, nil)

@@ -77,7 +77,7 @@ func (d *Directories) visit(t *kernel.Task, dirfd int32, name arch.SyscallArgume
 	if err != nil || end <= 0 {
 		return
 	}
-	start := startOf(t, dirfd, path)
+	start := compat.LookupStart(t, dirfd, path)
 	if !start.Ok() {
 		return
 	}
@@ -99,22 +99,6 @@ func (d *Directories) visit(t *kernel.Task, dirfd int32, name arch.SyscallArgume
 }
 
 func slotOf(key uint64) int { return int(key >> 1 % slots) }
-
-// startOf returns a reference to the directory at which a lookup starts, or the zero value.
-func startOf(t *kernel.Task, dirfd int32, path string) (start vfs.VirtualDentry) {
-	if path[0] == '/' {
-		return t.FSContext().RootDirectory()
-	}
-	if dirfd == linux.AT_FDCWD {
-		return t.FSContext().WorkingDirectory()
-	}
-	if file := t.GetFile(dirfd); file != nil {
-		start = file.VirtualDentry()
-		start.IncRef()
-		file.DecRef(t)
-	}
-	return start
-}
 
 // onDisk excludes the file systems that the guest can unmount, and those whose lookups reach a server.
 func (d *Directories) onDisk(dir vfs.VirtualDentry) bool {

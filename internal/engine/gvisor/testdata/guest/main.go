@@ -256,6 +256,10 @@ func answer(cmd, arg string) string {
 	case "delete-watched": // how path
 		how, path, _ := strings.Cut(arg, " ")
 		return fmt.Sprint(deleteWatched(how, path))
+	case "change-file": // path
+		return fmt.Sprint(changeFile(arg))
+	case "check-numbers":
+		return fmt.Sprint(checkNumbers())
 	case "pages":
 		return pages(strings.Fields(arg))
 	case "region":
