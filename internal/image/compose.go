@@ -96,7 +96,7 @@ func (s *Store) compose(ctx context.Context, base Image, layers []string, report
 	}
 	b := &build{store: s, report: report, work: work, image: Built{Image: Image{
 		GuestDigest: base.GuestDigest, CreatedAt: time.Now().UTC(), Base: base.Digest, Layers: slices.Clone(layers),
-		Root: cmp.Or(base.Root, base.Base),
+		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers,
 	}}}
 	defer func() { err = errors.Join(err, b.close()) }()
 	report(Progress{Step: "unpack", Message: fmt.Sprintf("%d layers on top of %s", len(layers), base.Digest)})

@@ -119,6 +119,8 @@ type Image struct {
 	Layers []string `json:"layers,omitempty"`
 	// Root is the image at the bottom of a chain of composed images. It is empty if that is Base, and in records from before 0.3.
 	Root string `json:"root,omitempty"`
+	// SourceLayers are the lowest layers of the container image that this image, or its root, was built from. The store does not have them.
+	SourceLayers []string `json:"source_layers,omitempty"`
 	// Fetched means that the image was imported from another store. Its Layers exist here only if they were also built here.
 	Fetched bool `json:"fetched,omitempty"`
 }

@@ -23,6 +23,8 @@ const (
 	maxWindow = 128 << 20
 	// maxLayers exceeds what any image builder produces.
 	maxLayers = 1000
+	// maxSourceLayers limits the layers that an image's record names.
+	maxSourceLayers = 32
 )
 
 // container is a container image from a registry or an archive.
@@ -64,6 +66,9 @@ func (b *build) unpack(ctx context.Context, c *container) error {
 		}
 		if err := b.applyLayer(ctx, l, c.config.RootFS.DiffIDs[i], counted); err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(c.layers), err)
+		}
+		if i < maxSourceLayers {
+			b.image.SourceLayers = append(b.image.SourceLayers, c.config.RootFS.DiffIDs[i].String())
 		}
 		done += max(0, l.size)
 	}

@@ -17,9 +17,15 @@ type reusedRange struct {
 	at int64
 }
 
-// ancestry returns the digests of an image and of what it was composed from.
+// ancestry returns the digests of an image and of what it was built from.
 func (img *Image) ancestry() []string {
-	return slices.DeleteFunc(append([]string{img.Digest, img.Base, img.Root}, img.Layers...), func(d string) bool { return d == "" })
+	return slices.DeleteFunc(slices.Concat([]string{img.Digest, img.Base, img.Root}, img.Layers, img.SourceLayers), func(d string) bool { return d == "" })
+}
+
+// CommonAncestors counts the images and layers that two images have in common. An image is its own ancestor.
+func (img *Image) CommonAncestors(other *Image) int {
+	theirs := other.ancestry()
+	return len(slices.DeleteFunc(img.ancestry(), func(d string) bool { return !slices.Contains(theirs, d) }))
 }
 
 // Seed returns the local image that shares the most ancestors and layers with a record, or "" if none is related. Of equal ones it prefers
@@ -30,13 +36,9 @@ func (im *Import) Seed(ctx context.Context, record *Image) (string, error) {
 		return "", err
 	}
 	slices.SortStableFunc(local, func(a, b Image) int { return a.CreatedAt.Compare(b.CreatedAt) })
-	wanted := map[string]bool{}
-	for _, digest := range record.ancestry() {
-		wanted[digest] = true
-	}
 	seed, best := "", 0
 	for i := range local {
-		if common := len(slices.DeleteFunc(local[i].ancestry(), func(d string) bool { return !wanted[d] })); common > best {
+		if common := record.CommonAncestors(&local[i]); common > best {
 			seed, best = local[i].Digest, common
 		}
 	}

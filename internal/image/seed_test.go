@@ -108,6 +108,26 @@ func TestImportReusesRelatedImage(t *testing.T) {
 	}
 }
 
+func TestImportReusesImagePulledSeparately(t *testing.T) {
+	const size = 1 << 20
+	from, to, host := newStore(t, nil), newStore(t, nil), serve(t, quietRegistry())
+	common := gzipLayer(t, tarOf(t, "large", noise(1, size)))
+	pull := func(name string) Image {
+		ref := push(t, host, name, testImage(t, common, gzipLayer(t, tarOf(t, "a-task", name))))
+		built, err := from.Build(t.Context(), Request{Sources: []string{ref}}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return built.Image
+	}
+	mustFetch(t, from, to, pull("one"))
+	for _, img := range []Image{pull("two"), onTop(t, from, pull("three"), "tool", "git")} {
+		if moved := mustFetch(t, from, to, img); moved > size/8 {
+			t.Errorf("%d of %d bytes were transferred", moved, img.Bytes)
+		}
+	}
+}
+
 func TestImportWithSeedResumes(t *testing.T) {
 	from, to := newStore(t, nil), newStore(t, nil)
 	under := onTop(t, from, base(t, from), "b", noise(1, 1<<20), "d", noise(2, 1<<20))

@@ -9,7 +9,10 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cloister-dev/cloister/internal/image"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -94,6 +97,35 @@ func TestFetchOnlyMissingBytes(t *testing.T) {
 		m.check(errors.Join(err, f.Close()))
 		if moved := to.fetchImage(n.compose(w.image, "c"), w.add(n)...); moved < baseBytes {
 			t.Errorf("transferred %d bytes with a damaged seed, want the whole image", moved)
+		}
+	})
+}
+
+// TestConcurrentFetchesShareTheBase requests several templates on one base from a node that has none of them.
+func TestConcurrentFetchesShareTheBase(t *testing.T) {
+	bubbles(t, func(m, other *testHost) {
+		w, begun := newPeerNetwork(), make(chan struct{})
+		base := m.realImages(long(baseBytes))
+		other.realImages("")
+		m.peers, other.peers = w, w
+		n, to := m.boot(), other.boot()
+		w.wrap = func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+				if !strings.HasSuffix(r.URL.Path, "/index") {
+					<-begun
+				}
+				next.ServeHTTP(out, r)
+			})
+		}
+		var fetches sync.WaitGroup
+		var moved atomic.Int64
+		for _, digest := range []string{n.compose(base, "a"), base, n.compose(n.compose(base, "b"), "c")} {
+			fetches.Go(func() { moved.Add(to.fetchImage(digest, w.add(n)...)) })
+		}
+		synctest.Wait()
+		close(begun)
+		if fetches.Wait(); moved.Load() >= 2*baseBytes {
+			m.t.Errorf("transferred %d bytes for three images on a base of %d", moved.Load(), baseBytes)
 		}
 	})
 }

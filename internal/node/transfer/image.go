@@ -54,6 +54,7 @@ func (t *Transfers) getImage(ctx context.Context, digest string, from Sources, r
 		return 0, err
 	}
 	defer im.Close()
+	defer t.unseeded.finish(digest)
 	var record *image.Image
 	moved, err = t.fromAny(ctx, "image "+digest, from, func(ctx context.Context, o origin) (int64, error) {
 		d, err := t.openDownload(ctx, o, im, digest, reuse)
@@ -97,12 +98,19 @@ func (t *Transfers) openDownload(ctx context.Context, o origin, im *image.Import
 	if errors.Is(err, errdefs.ErrUnavailable) {
 		return d, err
 	}
-	if err == nil { // nodes before 0.3 neither serve nor store an index
+	if err == nil && record.Digest == digest { // nodes before 0.3 neither serve nor store an index
 		if d, err = openMissing(ctx, o, im, record, index); d.body != nil {
 			return d, nil
 		}
 		if im.DropSeed(); err != nil {
 			t.log.WarnContext(ctx, "local data not reused, fetching the whole image", slog.String("image", digest), slog.Any("err", err))
+		} else if ahead := t.unseeded.add(record); ahead != nil {
+			select {
+			case <-ahead:
+				return t.openDownload(ctx, o, im, digest, true)
+			case <-ctx.Done():
+				return d, context.Cause(ctx)
+			}
 		}
 	}
 	return t.openDownload(ctx, o, im, digest, false)

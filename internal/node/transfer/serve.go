@@ -97,7 +97,9 @@ func (w *stallWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // writeError responds with an error, or aborts a response that has started.
 func (t *Transfers) writeError(w *stallWriter, r *http.Request, err error) {
 	if w.begun {
-		t.log.WarnContext(r.Context(), "artifact not sent", slog.String("artifact", r.URL.Path), slog.Any("err", err))
+		if r.Context().Err() == nil { // a receiver closes the connection to skip a file, and logs its own failures
+			t.log.WarnContext(r.Context(), "artifact not sent", slog.String("artifact", r.URL.Path), slog.Any("err", err))
+		}
 		panic(http.ErrAbortHandler)
 	}
 	status := http.StatusInternalServerError

@@ -1,6 +1,10 @@
 package transfer
 
 import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -16,4 +20,17 @@ func FuzzHead(f *testing.F) {
 			t.Errorf("head %q", head)
 		}
 	})
+}
+
+func TestClosedRequestIsNoWarning(t *testing.T) {
+	var log strings.Builder
+	defer func() {
+		if recover() == nil || log.Len() > 0 {
+			t.Errorf("want an aborted response and no warning; the log has %q", &log)
+		}
+	}()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/checkpoints/a", http.NoBody)
+	New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}).writeError(&stallWriter{begun: true}, r, ctx.Err())
 }

@@ -88,6 +88,7 @@ type Transfers struct {
 	cfg      Config
 	log      *slog.Logger
 	inFlight flight.Group[string, int64] // transfers in flight; the value is the bytes transferred
+	unseeded unseeded
 }
 
 // New returns Transfers of a node.
