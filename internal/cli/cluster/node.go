@@ -134,7 +134,7 @@ func physical(n client.Node, part func(client.Resources) string) string {
 
 // allocated formats the highest allocation among the resources, as a share of the overcommitted limit.
 func allocated(n client.Node) string {
-	ratio := func(used, limit int64) float64 { return float64(used) / float64(max(1, limit)) }
+	ratio := func(used, limit int64) float64 { return float64(used) / float64(max(1, limit, used)) } // a disk's limit shrinks as it fills
 	a, c := n.Allocated, n.Capacity
 	return percent(max(ratio(a.MilliCPU, c.MilliCPU), ratio(a.MemoryBytes, c.MemoryBytes), ratio(a.DiskBytes, c.DiskBytes)))
 }

@@ -81,3 +81,9 @@ func TestDrainFraction(t *testing.T) {
 		}
 	}
 }
+
+func TestAllocatedOnAFullDisk(t *testing.T) {
+	if got := allocated(client.Node{Allocated: client.Resources{DiskBytes: 1 << 30}}); got != "100%" {
+		t.Errorf("allocated: %s, want 100%%", got)
+	}
+}

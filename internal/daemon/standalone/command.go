@@ -90,6 +90,11 @@ func (refused) Snapshot(context.Context, *agentv1.SnapshotRequest) (*agentv1.Sna
 	return nil, clusterOnly("snapshots are")
 }
 
+// ListUnusedImages lists none, because only the server knows whether another node has a copy.
+func (refused) ListUnusedImages(context.Context, *agentv1.ListUnusedImagesRequest) (*agentv1.ListUnusedImagesResponse, error) {
+	return &agentv1.ListUnusedImagesResponse{}, nil
+}
+
 func clusterOnly(what string) error {
 	return errdefs.Unsupportedf("%s managed by the cluster: send the request to the server", what)
 }

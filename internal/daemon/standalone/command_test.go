@@ -44,3 +44,10 @@ func TestLocalResumeIsNotPermitted(t *testing.T) {
 		t.Error("Guard succeeded on a node without a server")
 	}
 }
+
+// TestLocalAPIEvictsNothing checks that the local API's eviction job, which a full disk starts, does not fail.
+func TestLocalAPIEvictsNothing(t *testing.T) {
+	if resp, err := (ownCommands{}).ListUnusedImages(t.Context(), nil); err != nil || len(resp.GetImageDigests()) > 0 {
+		t.Errorf("unused images: %v, %v; want none", resp, err)
+	}
+}

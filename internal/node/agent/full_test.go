@@ -52,3 +52,21 @@ func TestMaxSandboxes(t *testing.T) {
 		}
 	})
 }
+
+// TestDiskPressureDrainsPools checks that warm sandboxes do not prevent the eviction of their image from a full disk.
+func TestDiskPressureDrainsPools(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		var why atomic.Pointer[string]
+		why.Store(new(""))
+		m.cfg.DiskPressure = func() string { return *why.Load() }
+		m.cfg.WarmMin, m.cfg.WarmMax = 2, 2
+		n := m.boot()
+		n.create()
+		n.eventually("the pool is filled", func() bool { ready, _ := n.pools.Count(); return ready == 2 })
+		why.Store(new("full"))
+		advanceClock(10 * time.Second)
+		if ready, _ := n.pools.Count(); ready != 0 {
+			m.t.Errorf("%d warm sandboxes on a full disk", ready)
+		}
+	})
+}

@@ -60,6 +60,7 @@ func (a *Agent) observe(at time.Time) *reconcile.State {
 	if len(s.Pools) > 0 || s.Sentries.Want > 0 || slices.ContainsFunc(s.Sandboxes, func(b reconcile.SandboxState) bool { return b.Resident }) {
 		s.Pressure = a.pressure.Now(at, c.MemoryPressure)
 	}
+	s.DiskFull = len(s.Pools) > 0 && c.DiskPressure() != ""
 	for i := range s.Pools {
 		s.Filling += s.Pools[i].Filling
 	}

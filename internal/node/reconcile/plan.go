@@ -35,6 +35,8 @@ type State struct {
 	Filling, MaxFilling int
 	// Pressure means that the host is low on memory.
 	Pressure bool
+	// DiskFull means that the node rejects sandboxes for lack of disk space. Warm sandboxes would prevent the eviction of their images.
+	DiskFull bool
 	// Sentries is the state of the prestarted sentries.
 	Sentries warmpool.SentryState
 	// Cordoned means that the node gets no new sandboxes.

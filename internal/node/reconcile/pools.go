@@ -14,7 +14,7 @@ const fewPools = 8
 // target is how many warm sandboxes a pool should have.
 func (p *planner) target(l *warmpool.PoolState) int {
 	s := p.state
-	if s.Pressure || s.Cordoned || l.Stale || !l.Use.Last.Add(s.WarmKeep).After(p.now) {
+	if s.Pressure || s.DiskFull || s.Cordoned || l.Stale || !l.Use.Last.Add(s.WarmKeep).After(p.now) {
 		return 0
 	}
 	use := int(math.Ceil(l.Use.At(p.now)))
