@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -133,7 +134,7 @@ type Report struct {
 // pingTimeout is the timeout for the daemon's first response.
 const pingTimeout = 5 * time.Second
 
-// Run runs the tiers in order, and stops at the first that fails.
+// Run runs the tiers in order, and stops at the first that fails. It continues after a tier that the template does not allow.
 func Run(ctx context.Context, cfg Config, tiers []Tier) (Report, error) {
 	b := &bench{Config: cfg}
 	if err := b.ping(ctx); err != nil {
@@ -143,7 +144,10 @@ func Run(ctx context.Context, cfg Config, tiers []Tier) (Report, error) {
 	for _, t := range tiers {
 		_, _ = fmt.Fprintf(b.Progress, "measuring %s: %s\n", t.Name, t.What)
 		r, err := t.run(b, ctx)
-		if err != nil {
+		if client.IsInvalid(err) {
+			b.failed.add(fmt.Errorf("tier %s: %w", t.Name, err))
+			r = Result{Errors: []string{err.Error()}}
+		} else if err != nil {
 			return Report{}, fmt.Errorf("tier %s: %w", t.Name, err)
 		}
 		report.Tiers[t.Name] = r

@@ -95,3 +95,27 @@ func TestPause(t *testing.T) {
 	}
 	expectNothingLeft(t, cn)
 }
+
+// A template with saved processes has a fixed size. Only the cold tier cannot do without other sizes.
+func TestTemplateOfFixedSize(t *testing.T) {
+	cfg := Config{Conn: connect(t), Template: "base", Samples: 1, Progress: t.Output()}
+	b := &bench{Config: cfg}
+	s, _, err := b.create(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := cfg.Conn.Post(t.Context(), "/sandboxes/"+s.ID+"/snapshots", `{"name":"fixed"}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	b.Template = "fixed"
+	if _, err := b.createSized(t.Context(), client.Resources{MemoryBytes: 1 << 30}); err != nil {
+		t.Error(err)
+	}
+	chosen, _ := chooseTiers([]string{"cold", "pause"})
+	report, err := Run(t.Context(), b.Config, chosen)
+	if err != nil || !client.IsInvalid(report.Failed) || len(report.Tiers["pause"].Series) == 0 {
+		t.Errorf("%+v, %v; want the failure of cold and the result of pause", report, err)
+	}
+}

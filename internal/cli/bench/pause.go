@@ -50,9 +50,13 @@ func timeUncanceled[T any](ctx context.Context, change func(context.Context) (T,
 	return out, time.Since(begin), err
 }
 
-// createSized creates a sandbox with the given resources, and connects to it.
+// createSized creates a sandbox with the given resources, and connects to it. A template with saved processes retains its own.
 func (b *bench) createSized(ctx context.Context, r client.Resources) (*clientconn.Guest, error) {
-	return b.createAndConnect(ctx, client.CreateSandboxRequest{Resources: r})
+	g, err := b.createAndConnect(ctx, client.CreateSandboxRequest{Resources: r})
+	if client.IsInvalid(err) {
+		return b.createAndConnect(ctx, client.CreateSandboxRequest{})
+	}
+	return g, err
 }
 
 // createAndConnect creates a sandbox and connects to it.

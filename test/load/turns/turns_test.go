@@ -27,6 +27,7 @@ var (
 	idle    = flag.Int("idle", 100, "how many sandboxes the tier idle watches")
 	creates = flag.Int("creates", 200, "how many sandboxes a daemon has made that is old")
 	base    = flag.String("baseline", "", "`binary` to compare this version with; default: the oldest release")
+	source  = flag.String("source", "debian:bookworm", "`source` of the measured template, as in base-sources; the tiers loaded and work use its pandas")
 	within  = flag.Duration("within", time.Hour, "after which time it is old all the same")
 )
 
@@ -42,7 +43,7 @@ type runner struct {
 
 func newRunner(b *testing.B, name, program string) *runner {
 	b.Helper()
-	d := harness.New(b, harness.Debian, "--log-level", "info")
+	d := harness.New(b, "--base-sources="+*source, "--log-level", "info")
 	b.Cleanup(func() { d.Use(harness.Binary(b)) }) // this version also purges what an older one created
 	d.Use(program)
 	d.Up()
