@@ -2,7 +2,9 @@ package store
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -11,18 +13,17 @@ import (
 	"go.uber.org/zap/zapcore" //nolint:depguard // as above
 )
 
-// quiet reports whether an etcd log line is expected noise: a warning about listeners, of which there are none, or about the schema
-// version, which etcd cannot detect until its first snapshot.
+// quiet reports whether an etcd log line is expected noise: about client listeners, of which there are none; about the peer listener, which
+// a shutdown closes; or about the schema version, which etcd cannot detect until its first snapshot.
 func quiet(message string, fields []zapcore.Field) bool {
 	if strings.HasPrefix(message, "Running http and grpc server on single port") {
 		return true
 	}
-	if !strings.EqualFold(message, "failed to detect schema version") && message != "failed to update storage version" {
-		return false
-	}
+	serving := strings.HasPrefix(message, "setting up serving")
+	schema := strings.EqualFold(message, "failed to detect schema version") || message == "failed to update storage version"
 	return slices.ContainsFunc(fields, func(f zapcore.Field) bool {
 		err, ok := f.Interface.(error)
-		return ok && strings.HasSuffix(err.Error(), "missing term information")
+		return ok && (serving && errors.Is(err, net.ErrClosed) || schema && strings.HasSuffix(err.Error(), "missing term information"))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"net"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,6 +23,7 @@ func TestZapLogger(t *testing.T) {
 	log.Info("not shown")
 	log.Warn("Running http and grpc server on single port. This is not recommended for production.")
 	log.Error("failed to update storage version", zap.Error(errors.New("cannot detect: missing term information")))
+	log.Error("setting up serving from embedded etcd failed.", zap.Error(&net.OpError{Op: "accept", Err: net.ErrClosed}))
 	log.Warn("lost TCP streaming connection with remote peer")
 	log.With(zap.String("local-member-id", "abc")).Warn("slow fdatasync", zap.Int("took", 3))
 	log.Error("failed to update storage version", zap.Error(errors.New("disk on fire")))
