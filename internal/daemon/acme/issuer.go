@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -59,7 +58,7 @@ func NewIssuer(cfg *config.Config, docs Documents, log *slog.Logger) (*Issuer, e
 func (i *Issuer) Run(ctx context.Context) {
 	cache, magic := i.newManager(ctx)
 	defer cache.Stop()
-	name := "*." + strings.ToLower(strings.TrimSuffix(socket.Hostname(i.cfg.Domain), "."))
+	name := "*." + socket.Hostname(i.cfg.Domain)
 	for err := magic.ManageAsync(ctx, []string{name}); err != nil; err = magic.ManageAsync(ctx, []string{name}) {
 		i.log.ErrorContext(ctx, "cannot load the public certificate; retrying", slog.Any("err", err))
 		if !retry.Wait(ctx, time.Minute) {

@@ -1,7 +1,6 @@
 package acme_test
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -148,12 +147,10 @@ func TestExternalDNSServer(t *testing.T) {
 	t.Parallel()
 	const key = "HMAC-SHA256:Acme:" + keySecret
 	for name, tc := range map[string]struct {
-		key, hook, domain, failure string
-		aliases                    map[string]string
+		key, hook, failure string
+		aliases            map[string]string
 	}{
 		"update":      {key: key},
-		"capitals":    {key: key, domain: strings.ToUpper(domain)},
-		"final dot":   {key: key, domain: domain + ".:3002"},
 		"delegation":  {key: key, aliases: map[string]string{recordName: "a." + zoneName, "a." + zoneName: "b." + otherZone}},
 		"wildcard":    {key: key, aliases: map[string]string{"*." + domain + ".": "balancer.cloud.test."}},
 		"wrong key":   {key: "hmac-sha256:acme:d3Jvbmc=", failure: "with NOTAUTH; check acme-dns-key"},
@@ -163,7 +160,6 @@ func TestExternalDNSServer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c, z := newCluster(t), startZone(t, tc.aliases)
-			c.cfg.Domain = cmp.Or(tc.domain, c.cfg.Domain)
 			if c.cfg.ACMEDNSServer, c.cfg.ACMEDNSKey = z.addr, tc.key; tc.hook != "" {
 				c.cfg.ACMEHook = c.dir + "/hook"
 				if err := os.WriteFile(c.cfg.ACMEHook, []byte("#!/bin/sh\ncd "+z.dir+"\n"+tc.hook), 0o700); err != nil {

@@ -231,3 +231,13 @@ func FuzzFile(f *testing.F) {
 		_, _ = load(t, nil, "--config", write(t, text)) // any error will do, a panic will not
 	})
 }
+
+func TestDomainIsCanonical(t *testing.T) {
+	for given, want := range map[string]string{"Sandbox.Example.ORG": "sandbox.example.org", "example.org.": "example.org", "example.org.:3002": "example.org:3002"} {
+		if c, err := load(t, nil, "--domain", given); err != nil {
+			t.Error(err)
+		} else if c.Domain != want {
+			t.Errorf("domain %s: got %s, want %s", given, c.Domain, want)
+		}
+	}
+}

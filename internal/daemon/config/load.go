@@ -237,8 +237,11 @@ func scalars(node *yaml.Node) ([]string, error) {
 	return nil, errors.New("expected a scalar value or a list of scalar values")
 }
 
-// derive fills in the defaults that depend on other settings.
+// derive fills in the defaults that depend on other settings. It also spells the domain as a certificate does.
 func (c *Config) derive() {
+	if !strings.HasPrefix(c.Domain, ".") { // which validate rejects
+		c.Domain = strings.ToLower(strings.Replace(strings.TrimSuffix(c.Domain, "."), ".:", ":", 1))
+	}
 	if c.CacheDir == "" {
 		c.CacheDir = filepath.Join(c.DataDir, "cache")
 	}
