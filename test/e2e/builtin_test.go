@@ -34,6 +34,7 @@ func TestBuiltinTemplates(t *testing.T) {
 		}
 		mustCLI(t, d, "template", "follow", base.Builds[0].ID)
 		mustCLI(t, d, "sandbox", "exec", mustCLI(t, d, "sandbox", "create"), "node -v && npm -v && echo 'int main(){}' >a.c && make a && ./a")
+		runNode(t, here, d.Env(), filepath.Join("builtin", "trust.test.mjs"))
 	})
 	t.Run("tutorial", func(t *testing.T) {
 		runPage(t, d, "docs/tutorial/first-chart.md", 30*time.Minute, "make up", "sudo install ", "npm install ")
