@@ -107,13 +107,16 @@ func (j *Job) startDetached(ctx context.Context) error {
 	cmd.WaitDelay = time.Second
 	cmd.Cancel = func() error { // its child, the daemon, may hang before it locks the data directory
 		lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", cmd.Process.Pid)) // the pattern is valid
+		var pids []string
 		for _, list := range lists {
 			children, _ := os.ReadFile(list) //nolint:gosec // empty if the thread has exited
-			for pid := range strings.FieldsSeq(string(children)) {
-				kill(pid)
-			}
+			pids = append(pids, strings.Fields(string(children))...)
 		}
-		return cmd.Process.Kill()
+		err := cmd.Process.Kill() // first, so that it cannot exit successfully after its child
+		for _, pid := range pids {
+			kill(pid)
+		}
+		return err
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return startError(err, string(out))
