@@ -59,11 +59,13 @@ const refillDelay = time.Second
 
 // Keep sets the number of prestarted servers. It returns once missing ones have started and surplus ones have exited.
 func (s *Servers) Keep(n int) error {
+	s.filling.Lock() // a server that is starting may be surplus too
 	s.mu.Lock()
 	s.keep = n
 	over := s.waiting[:max(len(s.waiting)-n, 0)]
 	s.waiting = s.waiting[len(over):]
 	s.mu.Unlock()
+	s.filling.Unlock()
 	for _, one := range over {
 		_ = one.sock.Close()  // the server exits
 		_ = one.space.Close() // read-only
