@@ -114,11 +114,12 @@ func TestMCPServer(t *testing.T) {
 	if left, _, err := d.Client().ListSnapshots(t.Context(), client.ListSnapshotsOptions{}); err != nil || len(left) != 0 {
 		t.Errorf("got %+v, %v; want no snapshots", left, err)
 	}
-	t.Run("key of root", func(t *testing.T) { testMCPKeyOfRoot(t, d) })
+	testMCPKeyOfRoot(t, d)
 }
 
 // An agent that runs as root has only the permissions of the key in its configuration.
 func testMCPKeyOfRoot(t *testing.T, d *harness.Daemon) {
+	t.Helper()
 	key, err := d.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "agent", Role: "sandboxes"})
 	if err != nil {
 		t.Fatal(err)
