@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -37,7 +36,7 @@ func (a *App) Print(v any, table func(w io.Writer)) error {
 		}
 		return a.Encode(v)
 	}
-	w := tabwriter.NewWriter(a.Out, 0, 4, 2, ' ', 0)
+	w := &tableWriter{out: a.Out}
 	table(w)
 	return w.Flush()
 }
