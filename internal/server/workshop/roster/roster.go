@@ -65,7 +65,7 @@ func table(raw []byte, encoding string, report *Report) (*layout, []row, error) 
 		for _, r := range rows[:at] {
 			report.addf("Line %d precedes the header and was skipped: %.80s", r.line, strings.TrimSpace(strings.Join(r.cells, " ")))
 		}
-		header, rows = rows[at].cells, rows[at+1:]
+		header, rows = rows[at].cells, skipGradebookRows(rows[at+1:], report)
 	}
 	if len(rows) == 0 || len(rows) > MaxPeople {
 		return nil, nil, fmt.Errorf("the list has %d entries: expected 1 to %d", len(rows), MaxPeople)
