@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
-import { ada, uniqueName, more, row, visitor } from './people.ts'
+import { ada, go, uniqueName, more, row, visitor } from './people.ts'
 import { checkAppearance } from './look.ts'
 
 test.use({ storageState: ada })
@@ -11,8 +11,8 @@ test('shares and revokes access to a VM', async ({ page, browser }) => {
   await page.getByRole('link', { name: 'Access' }).click()
   await page.getByRole('button', { name: 'Share access' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByLabel('Name').fill('mila')
-  await expect(dialog.getByText('cloister vm credential create desk mila --ttl 1d')).toBeVisible()
+  await dialog.getByLabel('Name').fill('Mila Novak')
+  await expect(dialog.getByText("cloister vm credential create desk 'Mila Novak' --ttl 1d")).toBeVisible()
   await dialog.getByRole('button', { name: 'Share access' }).click()
   await expect(dialog.getByText('It is shown only once')).toBeVisible()
   const link = await dialog.locator('code', { hasText: 'shared-vm#' }).innerText()
@@ -24,9 +24,9 @@ test('shares and revokes access to a VM', async ({ page, browser }) => {
   await expect(mila.locator('.xterm-rows')).toContainText('start')
   await checkAppearance(mila, 'shared-vm')
   await dialog.getByRole('button', { name: 'Close' }).last().click()
-  await row(page, 'mila').getByRole('button', { name: 'Revoke' }).click()
+  await row(page, 'Mila Novak').getByRole('button', { name: 'Revoke' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
-  await expect(row(page, 'mila')).toHaveCount(0)
+  await expect(row(page, 'Mila Novak')).toHaveCount(0)
   await expect(mila.getByText('This link is not valid')).toBeVisible()
   await mila.context().close()
 })
@@ -41,6 +41,15 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await dialog.getByLabel('Image').selectOption('small')
   await dialog.getByLabel('Node', { exact: true }).selectOption('server')
   for (const size of ['Memory', 'Disk']) await dialog.getByLabel(size).fill('64 MB')
+  await dialog.getByLabel('Advanced options').check()
+  await expect(dialog.getByLabel('Private network')).toContainText('lab')
+  await dialog.getByLabel('Placement').selectOption('spread')
+  await dialog.getByLabel('Close ports').check()
+  await dialog.getByLabel('user data').fill('#cloud-config\npackages: [git')
+  await expect(dialog).toContainText('--placement spread')
+  await dialog.getByRole('button', { name: 'Create virtual machine' }).click()
+  await expect(dialog.getByRole('alert')).toContainText('user data: yaml')
+  await dialog.getByLabel('user data').fill('#cloud-config\npackages: [git]')
   await dialog.getByRole('button', { name: 'Create virtual machine' }).click()
   await expect(dialog).toContainText('It is shown only once')
   await dialog.getByRole('button', { name: 'Close' }).last().click()
@@ -58,6 +67,7 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await expect.poll(() => sent.join()).toContain('0000007a')
   await page.getByRole('link', { name: 'Summary' }).click()
   await expect(page.locator('.fact', { hasText: /^Node/ })).toContainText('server')
+  await expect(page.locator('.fact', { hasText: /^Ports/ })).toContainText('closed ports')
   const [screenshot] = await Promise.all([page.waitForEvent('download'), more(page, 'Save screenshot')])
   expect(screenshot.suggestedFilename()).toBe(`${name}.png`)
   expect(readFileSync(await screenshot.path()).toString('latin1', 1, 4)).toBe('PNG')
@@ -80,6 +90,17 @@ test('creates a VM on a selected node, uses both consoles, and stops and starts 
   await more(page, 'Delete')
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await expect(page.getByText(`VM ${name} deleted`)).toBeVisible()
+
+  await go(page, `events?search=${name}`)
+  await expect(page.locator('.event', { hasText: `VM ${name} created` }).locator('.about')).toHaveText(name)
+  await go(page, 'audit?search=vms')
+  for (const action of ['Created', 'Opened the console of', 'Deleted']) await expect(row(page, `${action} VM ${name}`).first()).toBeVisible()
+  await go(page, 'nodes')
+  await expect(page.getByRole('columnheader', { name: 'VMs' })).toBeVisible()
+  await go(page, 'nodes/server')
+  await expect(page.locator('.fact', { hasText: /^VMs/ })).toContainText(/[1-9]/)
+  await page.getByRole('link', { name: 'View VMs' }).click()
+  await expect(row(page, 'desk')).toBeVisible()
 })
 
 // Only a restore creates orphans, so this test supplies them.
@@ -115,4 +136,11 @@ test('vms: lists numbered names in numeric order', async ({ page }) => {
   await page.goto('vms')
   await expect(row(page, 'lab-')).toContainText(['lab-2', 'lab-10'])
   await page.unrouteAll({ behavior: 'ignoreErrors' })
+})
+
+test('vms: the empty list offers to add the first image', async ({ page }) => {
+  await page.route(/\/v1\/(vms|images)$/, route => route.fulfill({ json: [] }))
+  await page.goto('vms')
+  await page.getByRole('link', { name: 'Add image' }).click()
+  await expect(page.getByRole('dialog', { name: 'Add image' })).toBeVisible()
 })

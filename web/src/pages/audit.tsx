@@ -2,7 +2,7 @@ import { Button } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { api, type Schema, unwrap } from '../api/client'
 import { usePermissions } from '../api/me'
-import { nodes, vms, workshops } from '../api/queries'
+import { events, nodes, vms, workshops } from '../api/queries'
 import { act } from '../parts/act'
 import { clock, moment } from '../parts/format'
 import { Listing } from '../parts/listing'
@@ -55,6 +55,8 @@ export function Audit() {
   const can = usePermissions()
   const lists = [useQuery(vms).data, useQuery(workshops).data, useQuery({ ...nodes, enabled: can.viewCluster }).data]
   const names = new Map(lists.flatMap(list => list?.map(item => [item.id, item.name] as const) ?? []))
+  const deleted = useQuery(events({ type: 'vm_removed', limit: 1000 })).data ?? [] // a record has only the ID
+  for (const { fields } of deleted) if (fields?.vm_id && fields.name) names.set(fields.vm_id, fields.name)
   const outcome = usePageSearch().outcome
   const found = useQuery({
     queryKey: ['audit', outcome ?? ''],

@@ -5,7 +5,7 @@ import { Link, useNavigate } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { usePermissions } from '../api/me'
 import { useNodeNames } from '../api/names'
-import { orphanVMs, vms } from '../api/queries'
+import { images, orphanVMs, vms } from '../api/queries'
 import { RelativeTime } from '../parts/age'
 import { size } from '../parts/format'
 import { Listing } from '../parts/listing'
@@ -121,9 +121,7 @@ export function VMs() {
       instead={screens ? rows => <Screens of={rows} /> : undefined}
       rowActions={can.use ? item => <Actions vm={item} /> : undefined}
       bulkActions={can.use ? (all, clear) => <BulkActions of={all} clear={clear} /> : undefined}
-      empty={
-        <Empty title={t.vms.none} hint={t.vms.noneHint} command="cloister image add debian-12" create={can.use && t.vms.create} />
-      }
+      empty={<NoVMs />}
     >
       {search.new && (
         <Suspense>
@@ -131,6 +129,20 @@ export function VMs() {
         </Suspense>
       )}
     </Listing>
+  )
+}
+
+/** The empty list offers the next step: an image, or a VM once there is an image. */
+function NoVMs() {
+  const can = usePermissions()
+  if (useQuery(images).data?.length !== 0)
+    return <Empty title={t.vms.none} hint={t.vms.noneHint} create={can.use && t.vms.create} />
+  return (
+    <Empty title={t.vms.none} hint={t.vms.noImage} command="cloister image add debian-12">
+      {can.use && (
+        <Button renderRoot={props => <Link {...props} to="/images" search={{ new: 'image' }} />}>{t.vms.toImages}</Button>
+      )}
+    </Empty>
   )
 }
 

@@ -5,7 +5,7 @@ const { verbs, nouns, phrases, sentences, partOf, seat } = t.operations
 
 const noun = (segment: string) => nouns[segment] ?? segment.replace(/s$/, '').replaceAll('-', ' ')
 
-/** Describes an audit record, as in "Opened the console of VM web". names maps the IDs of existing resources to their names. */
+/** Describes an audit record, as in "Opened the console of VM web". names maps the IDs of resources to their names. */
 export function sentence({ operation, on, made }: Schema<'AuditRecord'>, names: Map<string, string>): string {
   const [method = '', path = ''] = operation.split(' ')
   const [resource, ...rest] = path.split('/').filter(part => !/^(|v\d|own|orphans|\{.*)$/.test(part))

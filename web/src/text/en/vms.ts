@@ -15,7 +15,7 @@ export const vms = {
   kvm: 'KVM',
   tcg: 'None: the node has no KVM, so the VM is emulated and much slower',
   none: 'No virtual machines yet',
-  noneHint: 'A VM has its own kernel and a persistent disk. To create one, add a disk image first:',
+  noneHint: 'A VM has its own kernel and a persistent disk.',
   noImage: 'You need a disk image to create a VM. Add one first.',
   toImages: 'Add image',
   list: 'List',
