@@ -47,7 +47,8 @@ func TestMaster(t *testing.T) {
 	want("GET", "/slaves", "", http.StatusOK, `"status":"Maintenance"`)
 	want("GET", "/slaves/nobody", "", http.StatusNotFound)
 	want("POST", "/slaves", `{"name":"two; reboot"}`, http.StatusBadRequest, "two; reboot")
-	want("POST", "/slaves", `{"name":"two"}`, http.StatusCreated, `"join_command":"cloister join `, "--node-name two")
+	want("POST", "/slaves", `{"name":"two","hostname":"two.test","port":8080,"api_key":"k"}`, http.StatusCreated,
+		`"join_command":"cloister join `, "--node-name two", "does not connect to hostname or port", "does not store api_key", "GET /slaves lists it after")
 	want("GET", "/vms/none", "", http.StatusNotImplemented) // this cluster has no VM store
 	want("DELETE", "/slaves/aaaaaa", "", http.StatusNoContent)
 	r := httptest.NewRequest(http.MethodGet, "/slaves", nil)

@@ -32,6 +32,8 @@ test('creates, pauses, resumes, snapshots, forks and kills a sandbox, showing th
   await page.getByRole('dialog').getByRole('button', { name: 'Kill' }).click()
   await expect(page.getByRole('heading', { name: 'Sandboxes', level: 1 })).toBeVisible()
   await expect(row(page, id)).toHaveCount(0)
+  await go(page, 'workshops?new=one')
+  await expect(dialog.getByLabel('Image or template')).toContainText(new RegExp(`snapshot \\S*before-${id}`))
 })
 
 test('pauses and kills sandboxes in bulk', async ({ page, context }) => {
@@ -56,6 +58,7 @@ test('pauses and kills sandboxes in bulk', async ({ page, context }) => {
 test('stores filters in the URL and escapes user input', async ({ page }) => {
   await page.goto('sandboxes')
   await expect(row(page, 'job=<b>report</b>')).toBeVisible()
+  await expect(row(page, 'job=db').getByRole('link')).toHaveText('db') // its name, not its ID
   await page.keyboard.press('/')
   await page.keyboard.type('report')
   await expect(page).toHaveURL(/search=report/)
@@ -143,6 +146,8 @@ test('uses the terminal, ports and files of a sandbox', async ({ page }) => {
   await page.getByRole('link', { name: 'Summary' }).click()
   const served = await page.getByRole('link', { name: '8123', exact: true }).getAttribute('href')
   await expect(await page.request.get(`${served}health`)).toBeOK()
+  await page.getByRole('link', { name: 'Logs' }).click()
+  await expect(page.getByRole('log')).toContainText(/process started: \S*sh/)
 
   await go(page, `sandboxes/${new URL(page.url()).pathname.split('/').pop()}?tab=files&path=/tmp/notes`)
   await clickRowAction(page, 'answer.txt', 'Edit answer.txt')
