@@ -55,7 +55,7 @@ func (c *Client) WithdrawFile(ctx context.Context, ref, path string) error {
 }
 
 // CollectFiles returns a zip archive of a path, with a folder for each participant, or for one if participant is set. It also works after
-// the deadline. The caller closes it.
+// the deadline, and fails if nothing can be read. The caller closes it.
 func (c *Client) CollectFiles(ctx context.Context, ref, path, participant string) (io.ReadCloser, error) {
 	return c.stream(ctx, http.MethodGet, withQuery(workshopPath(ref)+"/work", url.Values{"path": {path}, "participant": {participant}}), nil)
 }

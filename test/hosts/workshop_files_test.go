@@ -46,7 +46,9 @@ func TestWorkshopFiles(t *testing.T) {
 	run(0, "delivered", "workshop hand-out lab", filepath.Join(dir, "check"))
 	run(0, "passed", "sandbox exec", seat.Machine, "./check")
 	run(0, "check", "workshop withdraw lab check")
-	run(1, "nothing was collected", "workshop collect lab mistyped --to", filepath.Join(dir, "all.zip"))
+	for _, to := range []string{"-", filepath.Join(dir, "all.zip")} {
+		run(6, "nothing was collected", "workshop collect lab mistyped --to", to)
+	}
 	if again, err := alma.RestartOwnSeat(ctx, made.ID); err != nil || again.Machine != seat.Machine || again.State != "running" {
 		t.Fatalf("restart: %+v, %v", again, err)
 	}

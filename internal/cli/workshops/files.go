@@ -113,7 +113,7 @@ func (wc commands) collect() *cobra.Command {
 			if err != nil || file == "-" {
 				return err
 			}
-			return wc.checkArchive(file)
+			return wc.printProblems(file)
 		},
 	}
 	c.Flags().StringVar(&target, "to", "", "`file` to create, or - for standard output (default NAME.zip)")
@@ -121,8 +121,8 @@ func (wc commands) collect() *cobra.Command {
 	return c
 }
 
-// checkArchive prints an archive's problems. It rejects an archive without work, so that a script does not proceed to delete the workshop.
-func (wc commands) checkArchive(file string) error {
+// printProblems prints an archive's problems.
+func (wc commands) printProblems(file string) error {
 	archive, err := zip.OpenReader(file)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", file, err)
@@ -130,9 +130,6 @@ func (wc commands) checkArchive(file string) error {
 	problems, _ := fs.ReadFile(archive, client.CollectProblemsFile) // a complete archive has none
 	for line := range strings.Lines(string(problems)) {
 		wc.Notes("warning: " + strings.TrimSpace(line))
-	}
-	if !slices.ContainsFunc(archive.File, func(f *zip.File) bool { return f.Name != client.CollectProblemsFile }) {
-		return errors.Join(fmt.Errorf("nothing was collected, so %s was deleted", file), archive.Close(), os.Remove(file))
 	}
 	return archive.Close()
 }

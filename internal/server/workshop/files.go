@@ -27,6 +27,7 @@ type Delivery struct {
 }
 
 // Collect writes a zip archive of a path, with a folder for each of w's participants. The archive lists what could not be read.
+// If nothing could be read, Collect fails without writing.
 func (ws *Manager) Collect(ctx context.Context, w *types.Workshop, file string, to io.Writer) error {
 	archive := collect.New(to)
 	folder := func(p *types.Participant) string { return strings.TrimSpace(p.ID + " " + cmp.Or(p.Name, p.Mail)) }

@@ -1,4 +1,5 @@
 import { expect, test } from '@playwright/test'
+import { localMinute } from '../../../web/src/parts/format.ts'
 import { checkAppearance } from './look.ts'
 import { ada, uniqueName, collectErrors, more, row, type, visitor } from './people.ts'
 
@@ -39,6 +40,8 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
   await expect(dialog.getByLabel('Participants')).toHaveValue('Jürgen Groß <j@example.org>\nAda Lovelace')
   await expect(dialog).toContainText('windows-1252 was assumed')
   await dialog.getByLabel('Instructions').fill(task)
+  await dialog.getByText('Preview').click()
+  await expect(dialog.getByRole('heading', { name: 'First steps' })).toBeVisible()
   await checkAppearance(page, 'workshop-new')
   await dialog.getByRole('button', { name: 'Create', exact: true }).click()
   const links = page.locator('.links li')
@@ -74,6 +77,9 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
   await type(page, 'echo "help $((1+1))"')
   await expect(his.locator('.xterm-rows')).toContainText('help 2')
   await checkAppearance(page, 'workshop-look')
+  await more(page, 'View sandbox or VM')
+  await expect(page.getByText('at the workshop’s deadline')).toBeVisible()
+  await page.goBack()
   await his.reload()
   await expect(his.locator('.xterm-rows')).toContainText('it is 42') // the earlier output is replayed
 
@@ -90,6 +96,17 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
   expect(errors).toEqual([])
 
   await page.getByRole('link', { name }).click()
+  await page.getByRole('button', { name: 'Collect' }).click()
+  await dialog.getByLabel('Path').fill('mistyped')
+  await dialog.getByRole('button', { name: 'Collect' }).click()
+  await expect(dialog.getByRole('alert')).toContainText('nothing was collected: 1 Jürgen Groß')
+  await dialog.getByLabel('Path').fill('/etc/passwd')
+  const [archive] = await Promise.all([page.waitForEvent('download'), dialog.getByRole('button', { name: 'Collect' }).click()])
+  expect(archive.suggestedFilename()).toBe(`${name}.zip`)
+  await more(page, 'Change deadline')
+  await dialog.getByLabel('End time').fill(localMinute(new Date(Date.now() + 3.5 * 86400_000)))
+  await dialog.getByRole('button', { name: 'Save' }).click()
+  await expect(page.getByText(/in 3d/)).toBeVisible()
   await more(page, 'Extend by 1 hour')
   await expect(page.getByText(`Workshop ${name} extended`)).toBeVisible()
   await page.getByRole('button', { name: 'More' }).click()
@@ -109,6 +126,8 @@ test('a workshop with a shared link, a shared laptop and a near deadline', async
   const laptop = await visitor(browser, { width: 390, height: 780 })
   await laptop.goto(here(link))
   await expect(laptop.getByRole('heading', { name })).toBeVisible()
+  await expect(laptop.getByText(/^Open until/)).toBeVisible()
+  await expect(laptop.locator('main > svg')).toBeVisible() // the logo
   await checkAppearance(laptop, 'workshop-join')
   await laptop.getByLabel('Your name').fill('Grace')
   await laptop.getByRole('button', { name: 'Join', exact: true }).click()
@@ -138,6 +157,13 @@ test('a workshop with a shared link, a shared laptop and a near deadline', async
   await checkAppearance(page, 'workshop-host-soon')
   await page.getByRole('status').getByRole('button', { name: 'Extend by 1 hour' }).click()
   await expect(page.getByText(/The workshop ends in/)).toHaveCount(0)
+  const end = () => request.patch(`${api}/${id}`, { headers, data: { deadline: new Date(Date.now() + 500) } })
+  await expect.poll(async () => (await end()).status()).toBe(200)
+  await expect(async () => {
+    await page.goto('about:blank')
+    await page.goto(here(link))
+    await expect(page.getByRole('heading')).toHaveText(`The workshop ${name} has ended`, { timeout: 3000 })
+  }).toPass()
   const over = await request.delete(`${api}/${id}`, { headers })
   expect(over.status()).toBe(204)
   await laptop.context().close()

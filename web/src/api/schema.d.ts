@@ -2916,7 +2916,7 @@ export interface paths {
         };
         /**
          * Download a path from all participants as a zip archive with a folder for each.
-         * @description After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.
+         * @description After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing. If nothing can be read, the status is 409.
          */
         get: operations["collectFiles"];
         /** Write a file to the sandbox or VM of every participant, including those who join later. */
@@ -11651,6 +11651,7 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
         };
     };
     previewWorkshop: {
@@ -11749,6 +11750,7 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
         };
     };
     handOutFile: {

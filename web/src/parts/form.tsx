@@ -30,8 +30,8 @@ export type Field = {
   half?: boolean
 }
 
-/** Lets a long submission report progress, from 0 to 1. The signal aborts when the dialog closes. */
-export type Work = { signal: AbortSignal; onProgress: (text: string, part: number) => void }
+/** Lets a long submission report progress, from 0 to 1 if it is known. The signal aborts when the dialog closes. */
+export type Work = { signal: AbortSignal; onProgress: (text: string, part?: number) => void }
 
 type Props<T> = {
   title: string
@@ -57,7 +57,7 @@ export function Form<T>({ title, text, picture, verb, danger, fields, command, r
   )
   const set = (name: string, value: string, more?: Values) => setValues(old => ({ ...old, ...more, [name]: value }))
   const commandLine = command?.(values)
-  const [progress, setProgress] = useState<{ text: string; part: number }>()
+  const [progress, setProgress] = useState<{ text: string; part?: number }>()
   const stop = useRef<AbortController>(null)
   useEffect(() => () => stop.current?.abort(), [])
   const submit = async () => {

@@ -94,9 +94,9 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "GET", Path: "/v1/workshops/{id}/work", Handle: h.collect, Permission: rbac.UseProject, Flags: httpio.Interactive,
 			ID: "collectFiles", Summary: "Download a path from all participants as a zip archive with a folder for each.",
-			Description: "After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing.",
+			Description: "After the deadline, each sandbox or VM runs while it is read. PROBLEMS.txt in the archive lists what is missing. If nothing can be read, the status is 409.",
 			Params:      []httpio.Param{workshopParam, collectedParam, httpio.QueryParam[string]("participant", "Collect only from this participant.")},
-			Responses:   httpio.Raw("application/octet-stream"), Errors: []int{400, 404},
+			Responses:   httpio.Raw("application/octet-stream"), Errors: []int{400, 404, 409},
 		},
 		{
 			Method: "GET", Path: "/v1/workshops/{id}/screens", Handle: h.screens, Permission: rbac.UseProject,
@@ -177,7 +177,7 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			Method: "GET", Path: "/v1/workshops/{id}/place/work", Handle: h.collectOwn, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop | httpio.Interactive,
 			ID: "collectOwnFiles", Summary: "Download the calling participant's files as a zip archive, also after the deadline.",
 			Params:    []httpio.Param{workshopIDParam, collectedParam},
-			Responses: httpio.Raw("application/octet-stream"), Errors: []int{400, 404},
+			Responses: httpio.Raw("application/octet-stream"), Errors: []int{400, 404, 409},
 		},
 		{
 			Method: "POST", Path: "/v1/workshops/{id}/place/restart", Handle: h.restartOwnSeat, Permission: rbac.Authenticated, Flags: httpio.ParticipantWorkshop,

@@ -2,6 +2,7 @@ package v1
 
 import (
 	"cmp"
+	"io"
 	"net/http"
 	"path"
 
@@ -78,6 +79,6 @@ func (h *workshopHandler) writeArchive(w http.ResponseWriter, r *http.Request) f
 		if at.Participant.ID != "" {
 			name, at.Participants = name+"-"+at.Participant.ID, []types.Participant{at.Participant}
 		}
-		return sendDownload(w, r, name+".zip", func() error { return h.workshops.Collect(r.Context(), &at.Workshop, q.Get("path"), w) })
+		return sendLazyDownload(w, r, name+".zip", func(to io.Writer) error { return h.workshops.Collect(r.Context(), &at.Workshop, q.Get("path"), to) })
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"unicode"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 )
 
@@ -42,6 +43,7 @@ type guest interface {
 type Archive struct {
 	out      *zip.Writer
 	problems map[string][]string
+	hasWork  bool
 }
 
 // New starts an archive.
@@ -60,11 +62,15 @@ func (a *Archive) Report(folder string, err error) {
 	a.problems[folder] = append(lines, text)
 }
 
-// Close adds the list of problems, if there are any, and completes the archive.
+// Close adds the list of problems, if there are any, and completes the archive. If nothing was copied, it writes nothing and returns the
+// problems as an error, so that a script does not proceed to delete the originals.
 func (a *Archive) Close() error {
 	var lines []string
 	for _, folder := range slices.SortedFunc(maps.Keys(a.problems), byNumber) {
 		lines = append(lines, a.problems[folder]...)
+	}
+	if !a.hasWork {
+		return errdefs.Conflictf("nothing was collected: %s", summarize(lines))
 	}
 	if len(lines) > 0 {
 		w, err := a.out.CreateHeader(&zip.FileHeader{Name: client.CollectProblemsFile, Modified: time.Now()})
@@ -76,6 +82,20 @@ func (a *Archive) Close() error {
 		}
 	}
 	return a.out.Close()
+}
+
+func summarize(problems []string) string {
+	const shown = 3
+	if more := len(problems) - shown; more > 0 {
+		problems = append(problems[:shown:shown], fmt.Sprintf("and %d more", more))
+	}
+	return cmp.Or(strings.Join(problems, "; "), "there are no participants")
+}
+
+// create adds an entry for a guest's file or directory.
+func (a *Archive) create(h *zip.FileHeader) (io.Writer, error) {
+	a.hasWork = true
+	return a.out.CreateHeader(h)
 }
 
 // byNumber orders folders by the number that they start with.
@@ -134,7 +154,7 @@ func (c *copier) copy(ctx context.Context, file, name string, e *guestio.Entry) 
 }
 
 func (c *copier) copyDir(ctx context.Context, dir, name string, modified time.Time) error {
-	if _, err := c.out.CreateHeader(&zip.FileHeader{Name: name + "/", Modified: modified}); err != nil {
+	if _, err := c.create(&zip.FileHeader{Name: name + "/", Modified: modified}); err != nil {
 		return err
 	}
 	_, entries, err := c.from.List(ctx, dir)
@@ -175,7 +195,7 @@ func (c *copier) copyFile(ctx context.Context, file, name string, e *guestio.Ent
 		defer func() { _ = resp.Body.Close() }() // only read
 		content = resp.Body
 	}
-	w, err := c.out.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: e.ModifiedAt})
+	w, err := c.create(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: e.ModifiedAt})
 	if err != nil {
 		return err
 	}

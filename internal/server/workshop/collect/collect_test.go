@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -89,9 +90,23 @@ func FuzzSafeName(f *testing.F) {
 	})
 }
 
+func TestArchiveWithoutWorkIsAnError(t *testing.T) {
+	for participants, want := range map[int]string{0: "there are no participants", 2: "1: EOF; 2: EOF", 9: "3: EOF; and 6 more"} {
+		var out bytes.Buffer
+		a := New(&out)
+		for i := range participants {
+			a.Report(strconv.Itoa(i+1), io.EOF)
+		}
+		if err := a.Close(); err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0 {
+			t.Errorf("%d participants: %d bytes, %v; want no bytes and %q", participants, out.Len(), err, want)
+		}
+	}
+}
+
 func TestProblemsAreInParticipantOrder(t *testing.T) {
 	var out bytes.Buffer
 	a := New(&out)
+	a.Add(t.Context(), "3", fakeGuest{}, "work")
 	for _, folder := range []string{"10 Ada", "2 Zoe", "1"} {
 		a.Report(folder, io.EOF)
 	}

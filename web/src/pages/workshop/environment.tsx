@@ -4,14 +4,14 @@ import { IconAlertTriangle } from '@tabler/icons-react'
 import { lazy, Suspense, useEffect, useRef, useState } from 'react'
 import { queries } from '../../api/queries'
 import { join, resetSeat, restartSeat, type Seat, seat } from '../../api/seat'
-import { useAct } from '../../parts/act'
+import { act, useAct } from '../../parts/act'
 import { RelativeTime, useNow } from '../../parts/age'
 import { Confirmations, confirmAction } from '../../parts/confirm'
 import { Command, Copied } from '../../parts/copy'
 import { span } from '../../parts/format'
 import { Empty, Skeleton } from '../../parts/message'
 import { Facts, Page } from '../../parts/page'
-import { saveURL } from '../../parts/save'
+import { fetchAndSave } from '../../parts/save'
 import { State } from '../../parts/state'
 import { Tabs } from '../../parts/tabs'
 import { toast } from '../../parts/toast'
@@ -118,7 +118,8 @@ function Task({ seat }: { seat: Seat }) {
 }
 
 function download(seat: Seat) {
-  saveURL(`/v1/workshops/${seat.workshop_id}/place/work`)
+  const name = `${seat.workshop}.zip`
+  void act({ done: '', run: () => fetchAndSave(`/v1/workshops/${seat.workshop_id}/place/work`, name) })
   toast({ text: t.workshop.downloading, state: 'succeeded' })
 }
 

@@ -4,7 +4,7 @@ import { InfoDialog } from '../../parts/dialog'
 import { Form } from '../../parts/form'
 import { flag, shell } from '../../parts/format'
 import { Facts } from '../../parts/page'
-import { saveURL } from '../../parts/save'
+import { fetchAndSave } from '../../parts/save'
 import { t } from '../../text'
 
 type Props = { workshop: Schema<'Workshop'>; close: () => void }
@@ -90,8 +90,12 @@ export function Collect({ workshop, participant, close }: Props & { participant?
       command={values =>
         shell`cloister workshop collect ${workshop.name} ${values.path || '.'}` + flag('participant', participant)
       }
-      run={async values => saveURL(workURL(workshop, values.path, participant))}
-      done={t.workshop.downloading}
+      run={(values, work) => {
+        work.onProgress(t.workshop.downloading)
+        const name = participant ? `${workshop.name}-${participant}` : workshop.name
+        return fetchAndSave(workURL(workshop, values.path, participant), `${name}.zip`, work.signal)
+      }}
+      done={t.workshop.downloadStarted}
       close={close}
     />
   )

@@ -50,6 +50,7 @@ export const workshop = {
   stopping: 'Your environment is shutting down',
   download: 'Download my files',
   downloading: 'Preparing the download. For a stopped VM, this can take a few minutes.',
+  downloadStarted: 'Download started',
   openUntil: (time: string) => `Open until ${time}`,
   code: 'code',
   user: 'User',
