@@ -72,9 +72,7 @@ func Recover(ctx context.Context, cfg *config.Config, opt Options, force bool) (
 func (d *daemon) copyReplica(ctx context.Context, r *Recovered, force bool) (err error) {
 	dir, quiet := datadir.StoreDir(d.cfg.DataDir), slog.New(slog.DiscardHandler) // etcd would log every failed election
 	peer, err := store.OpenPeer(ctx, store.PeerConfig{Config: store.Config{Dir: dir, Logger: quiet}})
-	if errors.Is(err, store.ErrRemoved) {
-		return fmt.Errorf("%w: recover one of the remaining servers, or restore a backup", err)
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, peer.Close()) }()

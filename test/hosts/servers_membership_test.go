@@ -131,9 +131,7 @@ func TestRemovedServer(t *testing.T) {
 		return removed.Client().GetProject(ctx, "kept")
 	})
 	awaitSameAudit(t, c.Servers...)
-	// TCP would retransmit dropped packets later, and etcd does not start a replica that has logged its own removal.
-	out, code := removed.Run(t.Context(), "nft",
-		"table inet closed { chain in { type filter hook input priority 0; tcp dport 3008 reject with tcp reset; tcp sport 3008 reject with tcp reset; }; }")
+	out, code := removed.Run(t.Context(), "nft", "table inet closed { chain in { type filter hook input priority 0; tcp dport 3008 drop; tcp sport 3008 drop; }; }")
 	hasAll(t, out, code, 0)
 	c.Servers = c.Others(removed)
 	c.Wait("the removal", func(ctx context.Context) bool {

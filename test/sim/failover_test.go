@@ -141,3 +141,33 @@ func BenchmarkNewLeader(b *testing.B) {
 	})
 	end()
 }
+
+// TestRemovedReplicaOpensOffline removes the raft leader, which is certain to log its own removal.
+func TestRemovedReplicaOpensOffline(t *testing.T) {
+	t.Parallel()
+	ctx, r := t.Context(), threeReplicas(t)[0]
+	r.server.RaftID = r.peer.RaftID()
+	persist(t, func() error {
+		err := r.peer.Local.RemoveServer(ctx, r.server) // its last write fails
+		if len(r.peer.Local.RaftMembers()) == 2 {
+			return nil
+		}
+		return err
+	})
+	if err := r.peer.Run(ctx); err == nil {
+		t.Fatal("the removed replica still runs")
+	}
+	offline, single := r.cfg, r.cfg
+	offline.Dir, single.Dir = t.TempDir(), t.TempDir()
+	check(t, os.CopyFS(offline.Dir, os.DirFS(r.cfg.Dir)), os.Chmod(filepath.Join(offline.Dir, store.SharedFiles()[0]), 0o600))
+	peer, err := store.OpenPeer(ctx, store.PeerConfig{Config: offline})
+	check(t, err)
+	entries, err := peer.Local.ReadLog(ctx, 0, 10)
+	check(t, err, peer.CopyTo(ctx, single), peer.Close())
+	st, err := store.Open(ctx, single)
+	check(t, err)
+	tokens, err := st.Tokens(ctx)
+	if check(t, err, st.Close()); len(tokens) != 1 || len(entries) != 1 {
+		t.Errorf("got %d tokens and %d log entries; want one of each", len(tokens), len(entries))
+	}
+}

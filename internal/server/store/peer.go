@@ -129,7 +129,7 @@ func SharedFiles() []string {
 // PeerConfig configures a Peer.
 type PeerConfig struct {
 	Config
-	// Listen is the listen address of the store port. If it is empty, the Peer is offline and accepts no connections.
+	// Listen is the listen address of the store port. If it is empty, the Peer is offline and read-only, and may have been removed.
 	Listen string
 	// Address is the HOST:PORT at which the other servers reach the store port.
 	Address string
@@ -142,6 +142,8 @@ type Peer struct {
 	Local *Store
 	File  PeerFile
 	cfg   Config
+	// closeDatabase closes the file that an offline Peer reads.
+	closeDatabase func() error
 }
 
 // OpenPeer starts a server's replica. Except on its first start, it succeeds without a quorum. Errors: ErrRemoved, and those of Open.
@@ -164,18 +166,24 @@ func OpenPeer(ctx context.Context, cfg PeerConfig) (*Peer, error) {
 		return nil, err
 	}
 	s.client.KV, s.server = localReads{s.client.KV, s.etcd.Server}, file.ID
+	p := &Peer{Local: s, File: file, cfg: cfg.Config, closeDatabase: func() error { return nil }}
+	stopping := s.etcd.Server.StoppingNotify()
+	if cfg.Listen == "" {
+		p.goOffline(ctx)
+		stopping = nil
+	}
 	if _, err = s.Format(ctx); err == nil {
 		err = s.loadMembers(ctx)
 	}
 	select {
-	case <-s.etcd.Server.StoppingNotify():
+	case <-stopping:
 		err = file.markRemoved(cfg.Dir)
 	default:
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(err, p.Close())
 	}
-	return &Peer{Local: s, File: file, cfg: cfg.Config}, nil
+	return p, nil
 }
 
 func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd, error) {
@@ -200,7 +208,7 @@ func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd,
 	}
 	select {
 	case <-e.Server.ReadyNotify():
-	case <-e.Server.StopNotify(): // OpenPeer reports it
+	case <-e.Server.StopNotify(): // it was removed
 	case <-time.After(quorumWait):
 	case <-ctx.Done():
 	}
@@ -285,7 +293,7 @@ func (p *Peer) Run(ctx context.Context) error {
 }
 
 // Close stops the replica.
-func (p *Peer) Close() error { return p.Local.Close() }
+func (p *Peer) Close() error { return errors.Join(p.closeDatabase(), p.Local.Close()) }
 
 // CheckServer returns ErrDenied unless this replica has the etcd member or the record of a server. A member has its name only after its
 // first start, but is cheaper to find.
