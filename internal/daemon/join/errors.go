@@ -68,6 +68,10 @@ func KindOf(answer *connect.Error) error {
 		return errdefs.Exhaustedf("%s", text)
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
 		return errdefs.Unavailablef("%s", text)
+	case connect.CodeUnknown, connect.CodeInternal:
+		if !connect.IsWireError(answer) { // the connection closed during the response
+			return errdefs.Unavailablef("%s", text)
+		}
 	}
 	return answer
 }

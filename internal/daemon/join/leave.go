@@ -113,7 +113,8 @@ func leaveDirectly(ctx context.Context, id *auth.Identity, kept Choices, force b
 			return errdefs.Unavailablef("the server is unreachable (%v)", l.Err())
 		}
 	}
-	return requestLeave(ctx, clusterv1connect.NewMemberServiceClient(l.HTTPClient(), link.BaseURL), force)
+	members := clusterv1connect.NewMemberServiceClient(l.HTTPClient(), link.BaseURL)
+	return retryUnavailable(ctx, min(reach, reconnectTimeout), func() error { return requestLeave(ctx, members, force) })
 }
 
 func requestLeave(ctx context.Context, members clusterv1connect.MemberServiceClient, force bool) error {

@@ -2,9 +2,12 @@ package join
 
 import (
 	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
@@ -36,5 +39,14 @@ func TestRetryUnavailable(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestLostResponseIsRetried(t *testing.T) {
+	if err := KindOf(connect.NewError(connect.CodeUnknown, io.ErrUnexpectedEOF)); !errors.Is(err, errdefs.ErrUnavailable) {
+		t.Errorf("a truncated response: %v; want ErrUnavailable", err)
+	}
+	if err := KindOf(connect.NewWireError(connect.CodeUnknown, io.ErrUnexpectedEOF)); errors.Is(err, errdefs.ErrUnavailable) {
+		t.Errorf("an error response: %v; want no retry", err)
 	}
 }

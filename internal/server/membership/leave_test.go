@@ -1,16 +1,20 @@
 package membership_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // TestStoppedNodeCanLeave lets a stopped node leave before it is marked down.
@@ -42,5 +46,36 @@ func TestStoppedNodeCanLeave(t *testing.T) {
 	}
 	if left, err := c.Records.Nodes(t.Context()); err != nil || slices.ContainsFunc(left, func(n types.Node) bool { return n.ID == "bbbbbb" }) {
 		t.Errorf("%v, %v", left, err)
+	}
+}
+
+// interruptedStore cancels a request once it has removed a member.
+type interruptedStore struct {
+	*store.Store
+
+	cancel func()
+}
+
+func (s interruptedStore) RemoveMember(ctx context.Context, m types.Member, now time.Time) (store.Member, error) {
+	defer s.cancel()
+	return s.Store.RemoveMember(ctx, m, now)
+}
+
+// TestLeaveOutlivesItsConnection covers a slow leave, during which the server closes the connection of the removed member.
+func TestLeaveOutlivesItsConnection(t *testing.T) {
+	n := newJoiningHost(t, "bbbbbb", "second")
+	ctx, cancel := context.WithCancel(membership.WithMember(t.Context(), n.identity.Member()))
+	defer cancel()
+	c := newJoinCluster(t)
+	c.Cluster = servertest.NewCluster(t, func(cfg *server.Config) {
+		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = interruptedStore{c.store, cancel}, c.store, c.authority, c.gate
+	})
+	if err := c.join(t, n, c.token(t, membership.TokenRequest{})); err != nil {
+		t.Fatal(err)
+	}
+	c.Join(t, servertest.NewNode("bbbbbb"))
+	_, left := c.Membership.Leave(ctx, &clusterv1.LeaveRequest{})
+	if _, err := c.Nodes.GetNode(t.Context(), "bbbbbb"); ctx.Err() == nil || !errors.Is(err, errdefs.ErrNotFound) {
+		t.Errorf("leave: %v; get the node: %v, want ErrNotFound", left, err)
 	}
 }

@@ -71,6 +71,7 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 			return err
 		}
 	}
+	ctx = context.WithoutCancel(ctx) // the removal closes the connection of a node that requested it
 	if err := ns.deleteNodeRecords(ctx, n.ID); err != nil {
 		return fmt.Errorf("remove node %s: %w", n.Name, err)
 	}

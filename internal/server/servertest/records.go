@@ -174,7 +174,10 @@ func (r *Records) PutNode(_ context.Context, n types.Node) error {
 }
 
 // DeleteNode implements the server's storage interface.
-func (r *Records) DeleteNode(_ context.Context, id types.NodeID) error {
+func (r *Records) DeleteNode(ctx context.Context, id types.NodeID) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.nodes, id)
