@@ -123,6 +123,7 @@ func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restor
 	compat.Restored(*guestKernel.of(l))
 	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
 	(*controlServer.of(l)).Register(b.first)
+	b.directories.Kernel = *guestKernel.of(l)
 	(*controlServer.of(l)).Register(b.directories)
 	(*controlServer.of(l)).Register(&watching.heap)
 	(*controlServer.of(l)).Register(&Pauses{*guestKernel.of(l)})

@@ -1,6 +1,13 @@
 package gvisor
 
-import "testing"
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
+)
 
 // TestDirectoryCache checks that the cache retains directories, but none that is deleted, also in a restored guest.
 func TestDirectoryCache(t *testing.T) {
@@ -22,4 +29,16 @@ func TestDirectoryCache(t *testing.T) {
 		each.want("delete-watched rmdir /srv/rmdir", "<nil>")
 		each.want("delete-watched rename /srv/rename", "<nil>")
 	}
+}
+
+func TestCheckpointOmitsUnusedImageFiles(t *testing.T) {
+	g := newPageLab(t, newTestEnv(t)).boot(128)
+	g.want("cat /srv/change/fchmod", "fchmod")
+	saved := g.snapshot()
+	state, err := os.ReadFile(filepath.Join(saved, checkpointfiles.StateFileName))
+	if err != nil || bytes.Contains(state, []byte("fchmod")) {
+		t.Errorf("the checkpoint has the dentry of a closed file: %v", err)
+	}
+	g.want("cat /srv/change/fchmod", "fchmod")
+	g.clone(saved).want("cat /srv/change/fchmod", "fchmod")
 }

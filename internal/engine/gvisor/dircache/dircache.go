@@ -34,6 +34,9 @@ const (
 
 // Directories is a direct-mapped cache. It is safe for concurrent use.
 type Directories struct {
+	// Kernel must be set before the first control call.
+	Kernel *kernel.Kernel
+
 	isDisk func(*vfs.Filesystem) bool
 	disk   atomic.Pointer[vfs.Filesystem]
 	seed   maphash.Seed
@@ -42,7 +45,6 @@ type Directories struct {
 	// mu precedes gVisor's file system locks.
 	mu        sync.Mutex
 	held      [slots]*vfs.Dentry
-	kernel    *kernel.Kernel
 	suspended bool
 }
 
@@ -121,7 +123,7 @@ func (d *Directories) store(t *kernel.Task, key uint64, dir *vfs.Dentry) {
 	}
 	i := slotOf(key)
 	d.drop(t, i)
-	d.held[i], d.kernel = dir, t.Kernel()
+	d.held[i] = dir
 	d.keys[i].Store(key)
 }
 
@@ -156,9 +158,12 @@ func (d *Directories) Suspend(suspend *bool, released *int) error {
 	d.suspended = *suspend
 	for i, dir := range &d.held {
 		if dir != nil {
-			d.drop(d.kernel.SupervisorContext(), i)
+			d.drop(d.Kernel.SupervisorContext(), i)
 			*released++
 		}
+	}
+	if *suspend {
+		evictImageDentries(d.Kernel)
 	}
 	return nil
 }
