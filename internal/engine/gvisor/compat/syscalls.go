@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"reflect"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -17,11 +18,9 @@ func wrapCalls(wrap func(kernel.SyscallFn) kernel.SyscallFn, numbers ...uintptr)
 	for _, table := range kernel.SyscallTables() {
 		for _, n := range numbers {
 			if call, ok := table.Table[n]; ok {
-				call.Fn = wrap(call.Fn)
-				table.Table[n] = call
+				replaceCall(table, n, wrap(call.Fn))
 			}
 		}
-		table.Init()
 	}
 }
 
@@ -31,12 +30,18 @@ func WrapNamed(wrap func(kernel.SyscallFn) kernel.SyscallFn, names ...string) {
 	for _, table := range kernel.SyscallTables() {
 		for n, call := range table.Table {
 			if len(names) == 0 || slices.Contains(names, call.Name) {
-				call.Fn = wrap(call.Fn)
-				table.Table[n] = call
+				replaceCall(table, n, wrap(call.Fn))
 			}
 		}
-		table.Init()
 	}
+}
+
+// replaceCall updates both copies of a table's entry. table.Init would copy all entries, for each wrapper and at each start of a sentry.
+func replaceCall(table *kernel.SyscallTable, n uintptr, fn kernel.SyscallFn) {
+	call := table.Table[n]
+	call.Fn = fn
+	table.Table[n] = call
+	*(*kernel.SyscallFn)(reflect.ValueOf(table).Elem().FieldByName("lookup").Index(int(n)).Addr().UnsafePointer()) = fn
 }
 
 // correctCalls makes system calls behave as on Linux where gVisor's results mislead applications.

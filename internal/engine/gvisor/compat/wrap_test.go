@@ -14,3 +14,12 @@ func TestWrapNamed(t *testing.T) {
 		t.Errorf("wrapped %d calls in %d tables; want one in each", wrapped, tables)
 	}
 }
+
+func TestWrappedCallIsLookedUp(t *testing.T) {
+	WrapNamed(func(kernel.SyscallFn) kernel.SyscallFn { return nil }, "acct")
+	for _, table := range kernel.SyscallTables() {
+		if n, err := table.LookupNo("acct"); err != nil || table.Lookup(n) != nil {
+			t.Errorf("the table for %s returns the original call: %v", table.Arch, err)
+		}
+	}
+}
