@@ -114,6 +114,9 @@ func (gs *guests) saveBootSnapshot(ctx context.Context, in *instance) {
 	}
 }
 
+// mallocTunables starts glibc's adaptive thresholds at their maximum. Returning memory to gVisor and mapping it again is slow.
+const mallocTunables = "GLIBC_TUNABLES=glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=67108864"
+
 // launch creates a sandbox's network and starts its guest from the source in spec.
 //
 // Preconditions: the caller holds in.op and a start slot.
@@ -140,6 +143,9 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	}
 	spec.ID, spec.RootFS, spec.ScratchDir, spec.NetNS, spec.Hostname = in.id, path, gs.cfg.ScratchDir, att.NetNS, string(in.id)
 	spec.Args, spec.Env = gs.cfg.GuestArgs, []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
+	if r.Engine == "" {
+		spec.Env = append(spec.Env, mallocTunables)
+	}
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	if spec.Mounts, err = gs.mountsOf(ctx, r.Volumes); err != nil {
 		return err

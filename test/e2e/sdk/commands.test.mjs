@@ -93,3 +93,10 @@ sandboxTest('git works', async (s) => {
   const status = await s.git.status('/home/user/repo')
   assert.equal(status.isClean, true)
 })
+
+sandboxTest('malloc retains free memory unless the user sets GLIBC_TUNABLES', async (s) => {
+  const script = `import ctypes; c = ctypes.CDLL(None); c.sbrk.restype = ctypes.c_long
+before = c.sbrk(0); bytearray(16 << 20); print(c.sbrk(0) - before > 8 << 20)`
+  const retains = async (envs) => (await s.commands.run(`python3 -c '${script}'`, { envs })).stdout
+  assert.deepEqual([await retains({}), await retains({ GLIBC_TUNABLES: '' })], ['True\n', 'False\n'])
+})
