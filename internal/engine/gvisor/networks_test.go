@@ -10,7 +10,7 @@ import (
 )
 
 // TestContainersKeepTheirNetwork creates a network as Docker does, and uses it in both directions before a checkpoint and after a restore
-// with a different guest address.
+// with a different guest address. Each restored guest creates another namespace before it is saved.
 func TestContainersKeepTheirNetwork(t *testing.T) {
 	p := newTestEnv(t)
 	e := p.open(t)
@@ -19,10 +19,15 @@ func TestContainersKeepTheirNetwork(t *testing.T) {
 		t.Fatal(got)
 	}
 	useContainer(t, w, 0)
-	dir, _ := p.save(t, e, s.ID, engine.SaveSpec{Kind: engine.SaveMemory})
-	useContainer(t, w, 0)
-	_, restored := p.startRestored(t, e, s, dir, 1)
-	useContainer(t, restored, 1)
+	for n := range 3 {
+		if got := w.ask(t, "unshare"); got != "<nil>" {
+			t.Fatal(got)
+		}
+		dir, _ := p.save(t, e, s.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+		useContainer(t, w, n)
+		s, w = p.startRestored(t, e, s, dir, n+1)
+		useContainer(t, w, n+1)
+	}
 }
 
 // useContainer connects to the container's server, and has the container connect to a host server on link n that returns the client's

@@ -18,6 +18,9 @@ func TestSyscallsMatchLinux(t *testing.T) {
 	if closed, reset := w.ask(t, "pollclosed close"), w.ask(t, "pollclosed reset"); closed != "false <nil>" || reset != "true <nil>" {
 		t.Errorf("POLLERR after a close: %s; after a reset: %s", closed, reset)
 	}
+	if own, other := w.ask(t, "arp 192.0.2.1 192.0.2.1"), w.ask(t, "arp 192.0.2.1 192.0.2.2"); own != "<nil>" || other != "operation not supported" {
+		t.Errorf("an ARP announcement: %s; another raw frame: %s", own, other)
+	}
 	if got := w.ask(t, "signal"); got != "<nil> <nil>" {
 		t.Errorf("fatal signals to PID 1: %s", got)
 	}

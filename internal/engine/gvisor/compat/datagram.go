@@ -43,6 +43,7 @@ func releaseFragments(unsafe.Pointer)
 func Restored(k *kernel.Kernel) {
 	if s, ok := k.RootNetworkNamespace().Stack().(*netstack.Stack); ok {
 		repairReassembly(s.Stack)
+		dropSavedNetworks(s.Stack)
 	}
 }
 

@@ -95,14 +95,20 @@ func (n *networks) StateLoad(_ context.Context, from state.Source) {
 	})
 }
 
-// record records all networks. It clears the forwarding tables of bridges, which cannot be saved.
-func (n *networks) record() error {
-	n.spaces, n.stacks = []*inet.Namespace{n.kernel.RootNetworkNamespace()}, nil
-	for _, t := range n.kernel.TaskSet().Root.Tasks() {
-		if space := t.NetworkNamespace(); space != nil && !slices.Contains(n.spaces, space) {
-			n.spaces = append(n.spaces, space)
+// namespacesOf returns the root network namespace, followed by the others that contain a task.
+func namespacesOf(k *kernel.Kernel) []*inet.Namespace {
+	all := []*inet.Namespace{k.RootNetworkNamespace()}
+	for _, t := range k.TaskSet().Root.Tasks() {
+		if space := t.NetworkNamespace(); space != nil && !slices.Contains(all, space) {
+			all = append(all, space)
 		}
 	}
+	return all
+}
+
+// record records all networks. It clears the forwarding tables of bridges, which cannot be saved.
+func (n *networks) record() error {
+	n.spaces, n.stacks = namespacesOf(n.kernel), nil
 	var all []plan
 	pairs := map[uintptr]int{}
 	for _, space := range n.spaces {
@@ -156,6 +162,16 @@ func (n *networks) Restore(*stack.Stack) {
 	if err := translateForwarded(n.stacks[0]); err != nil {
 		log.Warningf("%v", err)
 	}
+}
+
+// dropSavedNetworks removes the reference that StateSave left in a restored stack. Once saveNetworks had replaced that value, the next
+// checkpoint would contain both, and would hang when it paused the stacks for the second time.
+func dropSavedNetworks(s *stack.Stack) {
+	all := (*[]stack.ResumableEndpoint)(hidden(s, "resumableEndpoints").Addr().UnsafePointer())
+	*all = slices.DeleteFunc(*all, func(e stack.ResumableEndpoint) bool {
+		_, ours := e.(*networks)
+		return ours
+	})
 }
 
 // hidden returns a field that gVisor does not export, for reading and writing.

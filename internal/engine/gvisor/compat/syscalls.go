@@ -56,6 +56,7 @@ func correctCalls() {
 	WrapNamed(pollWithoutFalseErrors, "poll", "ppoll")
 	protectInit()
 	wrapCalls(trackBind, unix.SYS_BIND)
+	wrapCalls(acceptAnnouncements, unix.SYS_SENDTO)
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
 	wrapCalls(longArguments(1), unix.SYS_EXECVE)
 	wrapCalls(longArguments(2), unix.SYS_EXECVEAT)

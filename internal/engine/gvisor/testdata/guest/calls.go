@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"unsafe"
@@ -32,6 +34,13 @@ func calls(cmd, arg string) string {
 	case "signal":
 		out, err := exec.Command("/guest", "signal").CombinedOutput()
 		return fmt.Sprint(string(out), " ", err)
+	case "arp": // sender and target address
+		sender, target, _ := strings.Cut(arg, " ")
+		return fmt.Sprint(sendARP(net.ParseIP(sender).To4(), net.ParseIP(target).To4()))
+	case "unshare": // runs a process in a new network namespace
+		other := exec.Command("/guest", "exit", "0")
+		other.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+		return fmt.Sprint(other.Run())
 	case "fuse":
 		return fmt.Sprint(useFuse())
 	}
@@ -174,4 +183,15 @@ func serveFuse(fd int) {
 			return
 		}
 	}
+}
+
+// sendARP sends an ARP request from a packet socket.
+func sendARP(sender, target []byte) error {
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	mac := []byte{2, 0, 0, 0, 0, 1}
+	return unix.Sendto(fd, slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, 1}, mac, sender, mac, target), 0, &unix.SockaddrLinklayer{Protocol: 0x0608, Ifindex: 1, Halen: 6})
 }

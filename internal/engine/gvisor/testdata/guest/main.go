@@ -264,7 +264,7 @@ func answer(cmd, arg string) string {
 		return pages(strings.Fields(arg))
 	case "region":
 		return region(strings.Fields(arg))
-	case "longarg", "secure", "fuse", "pollclosed", "signal":
+	case "longarg", "arp", "unshare", "secure", "fuse", "pollclosed", "signal":
 		return calls(cmd, arg)
 	case "netlink", "loopback":
 		return fmt.Sprint(loopback(cmd))
