@@ -168,7 +168,7 @@ func nodeFilesOf(t *tree.Tree) nodeFiles {
 // restore restores the files and directories that layers removed or replaced.
 func (g nodeFiles) restore(t *tree.Tree) error {
 	f := finalizer{Tree: t, now: t.Newest()}
-	if err := f.directories(); err != nil {
+	if err := errors.Join(f.directories(), f.updateDocker()); err != nil {
 		return err
 	}
 	for name, n := range g {

@@ -71,3 +71,14 @@ func FuzzUnit(f *testing.F) {
 		}
 	})
 }
+
+// TestDockerCE has the layout of Docker's own packages, whose unit needs socket activation and a separate containerd.
+func TestDockerCE(t *testing.T) {
+	root := withUnits(t, map[string]string{"docker": "Requires=docker.socket\nExecStart=/usr/bin/dockerd -H fd://", "containerd": "ExecStart=containerd"})
+	if err := root.WriteFile("/usr/bin/dockerd", nil, tree.Attr{}); err != nil {
+		t.Fatal(err)
+	}
+	if found := Find(root); len(found) != 1 || !strings.Contains(found[0].Command, startDocker) {
+		t.Errorf("got %+v, want only Docker, without its unit", found)
+	}
+}
