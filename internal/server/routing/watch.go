@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -17,6 +18,8 @@ import (
 const (
 	// minUpdateInterval is the minimum interval between update messages. Changes within it are coalesced.
 	minUpdateInterval = 5 * time.Millisecond
+	// newRouteDelay lets the response to a create reach the client before the proxies get the route. They look up a route that they lack.
+	newRouteDelay = 3 * time.Millisecond
 	// keepaliveInterval is the keepalive interval of an idle watch.
 	keepaliveInterval = 5 * time.Second
 	// snapshotTTL is how long a table snapshot is reused.
@@ -88,6 +91,9 @@ func (rt *Router) awaitRoutes(ctx context.Context, version int64, send func(*pro
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-rt.cluster.Routes.After(version):
+			if rt.onlyCreatedSince(version) {
+				retry.Wait(ctx, newRouteDelay)
+			}
 			return nil
 		case <-beat.C:
 		}
@@ -95,6 +101,15 @@ func (rt *Router) awaitRoutes(ctx context.Context, version int64, send func(*pro
 			return err
 		}
 	}
+}
+
+// onlyCreatedSince reports whether all changes after version concern sandboxes that have just been created.
+func (rt *Router) onlyCreatedSince(version int64) bool {
+	batch, ok := rt.cluster.Routes.Since(version)
+	return ok && len(batch.Nodes) == 0 && !slices.ContainsFunc(batch.Sandboxes, func(id types.SandboxID) bool {
+		box, _ := rt.cluster.Lookup(id)
+		return box.State != types.StateRunning || box.Resumes > 0 || time.Since(box.StartedAt).Abs() > time.Second
+	})
 }
 
 // deltaOf returns the current routes for a batch of changes.
