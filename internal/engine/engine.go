@@ -153,7 +153,7 @@ type Saved struct {
 type Caps struct {
 	Name    string
 	Version string
-	// Capabilities are from a closed set: "disk_limit", "memory_limit", "cpu_limit", "cgroup_v1", "cgroup_v2", "kvm",
+	// Capabilities are from a closed set: "disk_limit", "memory_limit", "cpu_limit", "cgroup_v1", "cgroup_v2", "kvm", "kvm_platform",
 	// "save_memory", "save_files", "save_layer", "mounts".
 	Capabilities []string
 }

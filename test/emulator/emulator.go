@@ -32,6 +32,8 @@ type Machine struct {
 	Network string
 	// Paced gives the VM one CPU and a clock that counts instructions, so that timeouts in the guest do not depend on the host's load.
 	Paced bool
+	// NoXSAVE turns off XSAVE and AVX. With them, gVisor's nested guest faults under QEMU 7.2 when it restores FPU state.
+	NoXSAVE bool
 	// Silence, if set, is how long the guest may write no results before Boot stops it. It detects a hung VM without failing a slow one.
 	Silence time.Duration
 
@@ -166,6 +168,9 @@ func (m *Machine) processors() (args []string, parameters string) {
 	args, parameters = []string{"-accel", "tcg,thread=multi,tb-size=512", "-smp", "2"}, " norandmaps init_on_alloc=0"
 	if m.Paced {
 		args = []string{"-accel", "tcg,tb-size=1024", "-icount", "shift=0"}
+	}
+	if m.NoXSAVE {
+		parameters += " noxsave"
 	}
 	if m.arch == "amd64" {
 		return append(args, "-cpu", "max,-erms,-fsrm,-la57,-smap,-pku"), parameters + " clearcpuid=rep_good"

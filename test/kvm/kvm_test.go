@@ -39,12 +39,36 @@ chown 0:993 /dev/kvm && chmod 660 /dev/kvm && vmm.test -test.v -test.run=^TestKV
 			t.Fatal(err)
 		}
 	}
+	runSuite(t, m, root, 2)
+}
+
+// runSuite boots the VM, and expects TestKVM to pass in a number of packages.
+func runSuite(t *testing.T, m *emulator.Machine, root string, packages int) {
+	t.Helper()
 	m.MakeDisk(t, root, "2G")
 	ended := m.Boot(t, vmTimeout)
 	said, err := os.ReadFile(m.File("results"))
 	t.Logf("%s", said)
-	if ended != nil || err != nil || strings.Count(string(said), "--- PASS: TestKVM ") != 2 || !strings.Contains(string(said), "== kvm: status 0\n") {
+	if ended != nil || err != nil || strings.Count(string(said), "--- PASS: TestKVM ") != packages || !strings.Contains(string(said), "== kvm: status 0\n") {
 		console, _ := os.ReadFile(m.File("console")) // may be missing
 		t.Errorf("%v, %v; console:\n%s", ended, err, console)
 	}
+}
+
+// TestGVisorPlatform runs the engine suite on gVisor's KVM platform in an emulated host.
+func TestGVisorPlatform(t *testing.T) {
+	harness.NeedRoot(t)
+	m := emulator.NewOf(t, "amd64", "kvm_amd", "veth")
+	m.Paced, m.NoXSAVE = true, true
+	root := m.File("root")
+	for _, dir := range []string{"dev", "proc", "sys", "run", "etc", "bin", "tmp"} {
+		emulator.MakeDir(t, filepath.Join(root, dir))
+	}
+	bin := filepath.Join(root, "bin") + "/"
+	emulator.Output(t, harness.Root(), "go", "build", "-ldflags=-s -w", "-o", bin, "./internal/engine/gvisor/testdata/guest")
+	emulator.Output(t, harness.Root(), "go", "test", "-c", "-vet=off", "-tags=kvm", "-ldflags=-s -w", "-o", bin, "./internal/engine/gvisor")
+	if err := os.WriteFile(filepath.Join(root, "suite"), []byte("kvm /bin/gvisor.test -test.v -test.run=^TestKVM\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	runSuite(t, m, root, 1)
 }

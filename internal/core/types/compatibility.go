@@ -21,6 +21,8 @@ type Compatibility struct {
 	// BuildsStages means that the node has CapabilityStages. NeedsStages means that a build requires it.
 	BuildsStages bool `json:"-"`
 	NeedsStages  bool `json:"-"`
+	// GVisorKVM means that the node has CapabilityGVisorKVM. Such a node also restores the checkpoints of other nodes.
+	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }
 
 // CapabilityEgress is the engine capability with which a node announces that it enforces outbound rules.
@@ -29,11 +31,14 @@ const CapabilityEgress = "egress_rules"
 // CapabilityStages is the engine capability with which a node announces that its builds support stages, mounts and services.
 const CapabilityStages = "build_stages"
 
+// CapabilityGVisorKVM is the engine capability with which a node announces that it uses gVisor's KVM platform.
+const CapabilityGVisorKVM = "kvm_platform"
+
 // Compatibility returns the properties that a checkpoint created on the node depends on.
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{
 		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
-		BuildsStages: n.BuildsStages,
+		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM,
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -48,7 +53,7 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 	}
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
 		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
-		(m.BuildsStages || !source.NeedsStages)
+		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM)
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -90,6 +95,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return fmt.Sprintf("has engine %s, but the checkpoint was created by %s", m.Engine, source.Engine)
 	case !m.runs(source):
 		return fmt.Sprintf("does not fit the checkpoint: its %s is %s, but the checkpoint was created by %s", m.Engine, m.EngineVersion, source.EngineVersion)
+	case source.GVisorKVM && !m.GVisorKVM:
+		return "lacks the setting gvisor-kvm, with which the checkpoint was created"
 	case source.NeedsFilter && !m.FiltersEgress:
 		return "runs an earlier version, which cannot enforce outbound rules: upgrade it"
 	case source.NeedsStages && !m.BuildsStages:

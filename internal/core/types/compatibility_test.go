@@ -43,3 +43,13 @@ func TestCompatibilityCanRestore(t *testing.T) {
 		t.Error("a checkpoint without compatibility data is rejected")
 	}
 }
+
+func TestKVMCheckpointsNeedAKVMNode(t *testing.T) {
+	kvm, plain := (&Node{GVisorKVM: true}).Compatibility(), (&Node{}).Compatibility()
+	if why := plain.Mismatch(kvm); !strings.Contains(why, "gvisor-kvm") {
+		t.Errorf("a KVM checkpoint on another node: %q", why)
+	}
+	if !kvm.CanRestore(plain) || !plain.CanRestore(kvm.ForBoot()) {
+		t.Error("a KVM node must restore any checkpoint, and its saved files must boot anywhere")
+	}
+}

@@ -158,4 +158,6 @@ type Node struct {
 	FiltersEgress bool `json:"filters_egress,omitempty"`
 	// BuildsStages means that the node has CapabilityStages.
 	BuildsStages bool `json:"builds_stages,omitempty"`
+	// GVisorKVM means that the node has CapabilityGVisorKVM.
+	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }

@@ -56,7 +56,7 @@ func testUnsupported(t *testing.T, m Host) {
 func testCaps(t *testing.T, m Host) {
 	t.Helper()
 	known := map[string]bool{
-		"disk_limit": true, "memory_limit": true, "cpu_limit": true, "cgroup_v1": true, "cgroup_v2": true, "kvm": true,
+		"disk_limit": true, "memory_limit": true, "cpu_limit": true, "cgroup_v1": true, "cgroup_v2": true, "kvm_platform": true, "kvm": true,
 		"save_memory": true, "save_files": true, "save_layer": true, "mounts": true,
 	}
 	caps := m.Open(t).Caps()

@@ -20,7 +20,8 @@ import (
 
 // acquireSentry gets a sentry for the guest that waits for the start signal. It uses a prestarted one if possible.
 func (s *startOp) acquireSentry(ctx context.Context) error {
-	if s.from.Kind == engine.SaveFiles || s.version != moduleVersion() { // a prestarted sentry cannot restore files, and has the current version
+	// A prestarted sentry cannot restore files, and has the current version and platform.
+	if s.from.Kind == engine.SaveFiles || s.version != moduleVersion() || s.usesKVM() != s.e.cfg.KVM {
 		return s.startFresh(ctx)
 	}
 	p := s.e.takePrestarted(guestCPUs(s.spec.Limits.MilliCPU))

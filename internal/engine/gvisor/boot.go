@@ -189,8 +189,9 @@ func bootArgs(conf *config.Config, f *flag.FlagSet) (*runscboot.Args, error) {
 		FSRestoreFDs:    descriptors(f, "fs-restore-fds").GetFDs(), FSRestoreCheckpointGofer: f.Lookup("fs-restore-checkpoint-gofer").Value.String() == "true",
 		NumCPU: number(f, "cpu-num"), CPUQuota: -1, TotalMem: uint64(number(f, "total-memory")), TotalHostMem: uint64(number(f, "total-host-memory")), //nolint:gosec // not negative
 		NvidiaHostSettings: &nvconf.HostSettings{}, StartupTimer: starttime.Timer("boot"),
+		Device: fd.New(number(f, "device-fd")),
 		// Unused descriptors must be -1, because 0 is valid.
-		Device: fd.New(-1), PinRingFD: -1, DevGoferFD: -1, ExecFD: -1, PodInitConfigFD: -1, RootfsUpperTarFD: -1,
+		PinRingFD: -1, DevGoferFD: -1, ExecFD: -1, PodInitConfigFD: -1, RootfsUpperTarFD: -1,
 	}
 	if len(a.GoferFDs) != len(a.GoferMountConfs) || len(a.GoferFilestoreFDs) != 1 {
 		return nil, fmt.Errorf("got %d files for %d mounts, and %d disks: expected one file per mount and one disk", len(a.GoferFDs), len(a.GoferMountConfs), len(a.GoferFilestoreFDs))

@@ -40,6 +40,8 @@ type manifest struct {
 	Kind     engine.SaveKind `json:"kind"`
 	Limits   types.Resources `json:"limits"`
 	Hostname string          `json:"hostname"`
+	// KVM means that the guest ran on gVisor's KVM platform.
+	KVM bool `json:"kvm,omitempty"`
 	// DiskBytes is the size of the guest's writes to its root.
 	DiskBytes int64 `json:"disk_bytes"`
 	// Mounts are the guest's mount paths.

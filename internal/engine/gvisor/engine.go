@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/runsc/config"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 )
@@ -44,6 +45,8 @@ type Config struct {
 	MemoryBudgetBytes int64
 	// SentryBytes is what a guest's processes may use beyond the guest's memory limit; 0 means DefaultSentryBytes.
 	SentryBytes int64
+	// KVM boots guests on gVisor's KVM platform. A restored guest always has the platform of its checkpoint.
+	KVM bool
 	// Logger receives the engine's warnings, and gVisor's messages at debug level. Nil discards them.
 	Logger *slog.Logger
 }
@@ -143,6 +146,9 @@ func (c *Config) check() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+	if c.KVM {
+		return checkKVM()
+	}
 	return nil
 }
 
@@ -179,6 +185,9 @@ func (e *Engine) Caps() engine.Caps {
 	caps := engine.Caps{Name: engineName, Version: moduleVersion()}
 	caps.Capabilities = append(caps.Capabilities, "disk_limit", "memory_limit", "cpu_limit",
 		"save_memory", "save_files", "save_layer", "mounts")
+	if e.cfg.KVM {
+		caps.Capabilities = append(caps.Capabilities, types.CapabilityGVisorKVM)
+	}
 	if e.cgroups.Unified() {
 		caps.Capabilities = append(caps.Capabilities, "cgroup_v2")
 	} else {

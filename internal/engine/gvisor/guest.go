@@ -34,6 +34,8 @@ type record struct {
 	Hostname string          `json:"hostname"`
 	// Version is the gVisor version of the sentry; empty in records of 0.1 and 0.2.
 	Version string `json:"version,omitempty"`
+	// KVM means that the sentry uses gVisor's KVM platform.
+	KVM bool `json:"kvm,omitempty"`
 	// Device and Inode identify the guest's disk file.
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`

@@ -63,6 +63,7 @@ func Maybe() {
 	}
 	start.garbage.PutOff()
 	registerSeccomp()
+	reuseKVM()
 	compat.Install()
 	mapped.Install()
 	mounts.Install()

@@ -305,7 +305,7 @@ func (s *saveOp) complete() (engine.Saved, error) {
 		return engine.Saved{}, err
 	}
 	m := manifest{
-		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH,
+		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
 		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.diskBytes,
 		Mounts: s.mounts, SavedAt: s.savedAt, Holder: s.holder, OpenFiles: s.openFiles, Files: map[string]savedFile{},
 	}

@@ -127,6 +127,9 @@ func (e *Engine) newStarting(spec engine.Spec) (*startOp, error) {
 func (s *startOp) configure() {
 	s.conf = *s.e.conf
 	s.conf.PanicLog = filepath.Join(s.bundle, panicFile)
+	if s.usesKVM() {
+		s.conf.Platform = platformKVM
+	}
 	if s.spec.NetNS == "" && !s.prestarted {
 		s.conf.Network = config.NetworkNone
 	}
@@ -182,7 +185,15 @@ func (s *startOp) prepare(ctx context.Context) error {
 		if err := s.openReceiver(); err != nil {
 			return err
 		}
-		look = func() error { return s.receiver.receiveHead(&s.spec, s.version) }
+		look = func() error { return s.receiver.receiveHead(&s.spec, s.version, s.e.cfg.KVM) }
+	}
+	if s.receiver != nil && s.e.cfg.KVM { // the head determines the sentry's platform
+		if err := look(); err != nil {
+			return err
+		}
+		s.from.KVM = s.receiver.kvm
+		s.configure()
+		return s.acquireSentry(ctx)
 	}
 	looked := make(chan error, 1)
 	go func() { looked <- look() }()
@@ -357,7 +368,7 @@ func (s *startOp) commit() (*guest, error) {
 	g := &guest{id: id, bundle: s.bundle, proc: s.proc, diskFD: -1, rec: record{
 		PID: s.proc.PID, StartTicks: s.proc.Start, StartedAt: time.Now(), MemoryBytes: s.spec.Limits.MemoryBytes,
 		Device: s.disk.Dev, Inode: s.disk.Ino, Limits: s.spec.Limits, Hostname: s.oci.Hostname,
-		GroupBytes: s.e.groupLimit(s.spec.Limits.MemoryBytes), Version: s.version,
+		GroupBytes: s.e.groupLimit(s.spec.Limits.MemoryBytes), Version: s.version, KVM: s.usesKVM(),
 	}}
 	if err := engine.WriteRecord(s.bundle, g.rec); err != nil {
 		return nil, fmt.Errorf("start guest %s: %w", id, err)

@@ -151,7 +151,7 @@ type (
 // sendHead writes the manifest and the files that precede the pages.
 func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err error) {
 	m := manifest{
-		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH,
+		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
 		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.g.diskBytes(), Mounts: s.mounts,
 		Files: map[string]savedFile{checkpointfiles.PagesFileName: {}},
 	}
@@ -185,10 +185,11 @@ type streamReceiver struct {
 	files map[string]*os.File
 	pages *os.File
 	sizes map[string]savedFile // from the manifest
+	kvm   bool                 // from the manifest
 }
 
 // receiveHead reads the manifest and the files that precede the pages. version is that of the sentry that will load them.
-func (in *streamReceiver) receiveHead(spec *engine.Spec, version string) error {
+func (in *streamReceiver) receiveHead(spec *engine.Spec, version string, allowKVM bool) error {
 	var length [4]byte
 	if _, err := io.ReadFull(in.from, length[:]); err != nil {
 		return streamError(err)
@@ -207,6 +208,8 @@ func (in *streamReceiver) receiveHead(spec *engine.Spec, version string) error {
 		return fmt.Errorf("stream: %w", err)
 	case m.Version != version:
 		return errdefs.Unsupportedf("stream is from gVisor %.80s, expected %s", m.Version, version)
+	case m.KVM && !allowKVM:
+		return errdefs.Unsupportedf("the sandbox runs on gVisor's KVM platform, and this node lacks the setting gvisor-kvm")
 	case m.Kind != engine.SaveMemory || m.Limits != spec.Limits:
 		return errdefs.Invalidf("stream of kind %q with limits %+v cannot be restored with %+v", m.Kind, m.Limits, spec.Limits)
 	}
@@ -217,7 +220,7 @@ func (in *streamReceiver) receiveHead(spec *engine.Spec, version string) error {
 	if err != nil {
 		return fmt.Errorf("stream: %w", err)
 	}
-	in.sizes = m.Files
+	in.sizes, in.kvm = m.Files, m.KVM
 	for _, name := range streamedFiles() {
 		size := m.Files[name].Bytes
 		if size > maxStreamed {

@@ -115,7 +115,7 @@ func TestStreamOfAnotherVersionIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	in := &streamReceiver{from: bytes.NewReader(append(binary.BigEndian.AppendUint32(nil, uint32(len(raw))), raw...))}
-	if err := in.receiveHead(&engine.Spec{}, "v2"); !errors.Is(err, errdefs.ErrUnsupported) {
+	if err := in.receiveHead(&engine.Spec{}, "v2", false); !errors.Is(err, errdefs.ErrUnsupported) {
 		t.Errorf("got %v, want ErrUnsupported", err)
 	}
 }

@@ -87,6 +87,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		n.Engines = append(n.Engines, e.GetName())
 		n.FiltersEgress = n.FiltersEgress || slices.Contains(e.GetCapabilities(), types.CapabilityEgress)
 		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
+		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {
 			if n.EngineVersions == nil {
 				n.EngineVersions = make(map[string]string, len(w.GetEngines()))

@@ -1,0 +1,56 @@
+package gvisor
+
+import (
+	"os"
+
+	"gvisor.dev/gvisor/pkg/sentry/platform"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/engine"
+)
+
+// gVisor's platform intercepts a guest's system calls and page faults. The default is systrap. Saved processes depend on their platform:
+// systrap patches their code, and KVM gives them a larger address space.
+const (
+	platformKVM = "kvm"
+	kvmDevice   = "/dev/kvm"
+)
+
+// checkKVM returns ErrUnsupported if the host has no usable KVM device.
+func checkKVM() error {
+	device, err := os.OpenFile(kvmDevice, os.O_RDWR, 0)
+	if err != nil {
+		return errdefs.Unsupportedf("gVisor's KVM platform is unavailable: %v; enable hardware virtualization, or turn off gvisor-kvm", err)
+	}
+	return device.Close()
+}
+
+// usesKVM reports whether the guest runs on the KVM platform.
+func (s *startOp) usesKVM() bool {
+	if s.from.Kind == engine.SaveMemory {
+		return s.from.KVM
+	}
+	return s.e.cfg.KVM
+}
+
+// reuseKVM makes a restore use the VM that the sentry created at its start. Creating another would need /proc, which is unmounted by then.
+func reuseKVM() {
+	if original, err := platform.Lookup(platformKVM); err == nil {
+		platform.Register(platformKVM, &singlePlatform{Constructor: original})
+	}
+}
+
+type singlePlatform struct {
+	platform.Constructor
+
+	created platform.Platform
+}
+
+// New implements platform.Constructor.
+func (s *singlePlatform) New(opts platform.Options) (_ platform.Platform, err error) {
+	if s.created != nil {
+		return s.created, opts.DeviceFile.Close()
+	}
+	s.created, err = s.Constructor.New(opts)
+	return s.created, err
+}
