@@ -11,7 +11,7 @@ async function cell(s, code) {
   if (error) throw new Error(error.value)
 }
 
-// The warm-up of a pooled interpreter runs the code path of the first cell, but not that of the second.
+// The warm-up of a pooled interpreter runs the code paths of both cells, except for groupby and mean.
 const sum = 'import pandas as pd\npd.DataFrame({"a": [1, 2]}).a.sum()'
 const table = 'import io, pandas as pd\npd.read_csv(io.StringIO("k,v\\na,1\\nb,2\\na,3")).groupby("k").mean()'
 const firstUses = [

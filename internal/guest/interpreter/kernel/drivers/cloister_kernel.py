@@ -128,10 +128,12 @@ class Kernel(IPythonKernel):
             signal.signal(signal.SIGINT, ignore)
 
     def warm_up(self):
-        """Touches the memory that most uses of pandas need."""
+        """Touches the memory that most uses of pandas need: to read a table, compute with a column, and display the result."""
         import pandas
 
-        return pandas.DataFrame({"n": [3, 4], "x": [0.5, 1.5]}).n.sum()
+        frame = pandas.read_csv(io.StringIO("s,n,x\na,3,0.5\nb,4,1.5"))
+        self.shell.display_formatter.format(frame)
+        return pandas.DataFrame({"n": [3, 4]}).n.sum()
 
     def preload(self):
         """Does the slow first-time work of the usual libraries before a template's checkpoint."""
