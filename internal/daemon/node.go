@@ -12,6 +12,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -279,7 +280,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 		FilesDir: d.path("node", "files"), VolumesDir: d.path("node", "volumes"), StorageDirs: d.cfg.StorageDirs, StoragePlugins: d.cfg.StoragePlugins,
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
-		ReportInterval: d.cfg.NodeHeartbeat, IdleCPUPercent: d.cfg.IdleCPU,
+		ReportInterval: d.cfg.NodeHeartbeat, ReportDelay: 5 * time.Millisecond, IdleCPUPercent: d.cfg.IdleCPU,
 		DiskPressure: d.disk.pressure, VolumeFreeBytes: d.disk.freeForVolumes, GrowDisk: d.disk.grow, GrowableBytes: d.disk.growable,
 	}
 }

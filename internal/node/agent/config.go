@@ -115,6 +115,8 @@ type Config struct {
 	IdleCPUPercent float64
 	// ReportInterval is the maximum time between reports. Default: 5 s.
 	ReportInterval time.Duration
+	// ReportDelay delays the report of a change. The response to the command has the same change, and the two would compete for the CPU.
+	ReportDelay time.Duration
 	// Retention is how long the record of a stopped sandbox is retained. It always stays until the server has acknowledged the stop.
 	// Default: 10 min.
 	Retention time.Duration

@@ -24,8 +24,6 @@ import (
 const (
 	// serverTimeout limits one call to the server.
 	serverTimeout = 10 * time.Second
-	// reportDelay lets the response to a command reach the client first. It has the same change, and the two would compete for the CPU.
-	reportDelay = 5 * time.Millisecond
 	// maxReport is the maximum number of changes in an incremental report.
 	maxReport = 256
 	// maxServerBackoff limits the delay after a failed call to the server.
@@ -78,7 +76,7 @@ func (a *reporter) run(ctx context.Context) error {
 			return nil
 		case <-timer.C:
 		case <-a.wakeup:
-			retry.Wait(ctx, reportDelay)
+			retry.Wait(ctx, a.cfg.ReportDelay)
 			drain(a.wakeup)
 		}
 		var err error

@@ -310,3 +310,18 @@ func TestCordonEmptiesWarmPool(t *testing.T) {
 		}
 	})
 }
+
+func TestReportIsDelayed(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		m.cfg.ReportDelay = time.Second
+		n := m.boot()
+		advanceClock(m.cfg.ReportDelay)
+		id := n.create()
+		for _, want := range []string{"", "created started"} {
+			advanceClock(m.cfg.ReportDelay * 2 / 3)
+			if got := m.server.types(id); got != want {
+				m.t.Errorf("reported %q, want %q", got, want)
+			}
+		}
+	})
+}
