@@ -47,6 +47,8 @@ type MachineView struct {
 	Links, Spare int
 	// Checkpoints maps the name of each checkpoint to its age.
 	Checkpoints map[string]time.Duration
+	// Seeds has the newest replica of each sandbox. A node may retain it while the sandbox is alive.
+	Seeds map[types.SandboxID]string
 }
 
 // Violation is a broken invariant.
@@ -204,17 +206,17 @@ func (c *check) checkpoints(m *MachineView, named map[string]bool) {
 		if strings.HasPrefix(name, partialPrefix) {
 			most = partialAfter
 		}
-		if !named[name] && min(age, c.view.Up) > most && !c.replicated(name) {
+		if !named[name] && min(age, c.view.Up) > most && !c.replicated(m, name) {
 			c.fail("orphan", "", m.Name, "checkpoint %s, %s old, belongs to no sandbox", name, age.Round(time.Second))
 		}
 	}
 }
 
 // replicated reports whether a checkpoint belongs to a live sandbox on any node.
-func (c *check) replicated(name string) bool {
+func (c *check) replicated(m *MachineView, name string) bool {
 	for i := range c.view.Machines {
 		for k := range c.view.Machines[i].Records {
-			if r := &c.view.Machines[i].Records[k]; r.Checkpoint == name && !r.State.Ended() {
+			if r := &c.view.Machines[i].Records[k]; (r.Checkpoint == name || m.Seeds[r.ID] == name) && !r.State.Ended() {
 				return true
 			}
 		}

@@ -112,6 +112,12 @@ func TestCheck(t *testing.T) {
 		{"stray links", func(_ *Promises, v *View) { v.Machines[0].Links = 3 }, []string{"orphan"}},
 		{"a stray checkpoint", func(_ *Promises, v *View) { v.Machines[1].Checkpoints["x"] = time.Hour }, []string{"orphan"}},
 		{"stray checkpoint older than the server", func(_ *Promises, v *View) { v.Machines[1].Checkpoints["x"], v.Up = time.Hour, time.Second }, nil},
+		{"the seed of a running sandbox", func(_ *Promises, v *View) {
+			v.Machines[1].Checkpoints["x"], v.Machines[1].Seeds = time.Hour, map[types.SandboxID]string{"r": "x"}
+		}, nil},
+		{"the seed of a killed sandbox", func(_ *Promises, v *View) {
+			v.Machines[1].Checkpoints["x"], v.Machines[1].Seeds = time.Hour, map[types.SandboxID]string{"k": "x"}
+		}, []string{"orphan"}},
 		{"a partial checkpoint", func(_ *Promises, v *View) { v.Machines[1].Checkpoints[".partial-x"] = time.Hour }, nil},
 		{"an old partial checkpoint", func(_ *Promises, v *View) { v.Machines[1].Checkpoints[".partial-x"] = 2 * time.Hour }, []string{"orphan"}},
 		{"a recent checkpoint", func(_ *Promises, v *View) { v.Machines[1].Checkpoints["x"] = time.Second }, nil},

@@ -17,6 +17,7 @@ import (
 	_ "modernc.org/sqlite" // the journal's format
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/test/harness"
 )
@@ -247,6 +248,19 @@ func checkpoints(m *harness.Machine) map[string]time.Duration {
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
 			out[e.Name()] = time.Since(info.ModTime())
+		}
+	}
+	return out
+}
+
+// seeds returns the newest replica of each sandbox on a host.
+func seeds(m *harness.Machine) map[types.SandboxID]string {
+	out, newest := map[types.SandboxID]string{}, map[types.SandboxID]time.Duration{}
+	for name, age := range checkpoints(m) {
+		var saved checkpoint.Manifest
+		raw, _ := os.ReadFile(filepath.Join(m.DataDir(), "node", "snapshots", name, "manifest.json")) //nolint:gosec // a file of the lab
+		if json.Unmarshal(raw, &saved) == nil && saved.Replica && (out[saved.SandboxID] == "" || age < newest[saved.SandboxID]) {
+			out[saved.SandboxID], newest[saved.SandboxID] = name, age
 		}
 	}
 	return out

@@ -321,7 +321,7 @@ func (r *Run) look(ctx context.Context) (*View, error) {
 	for _, m := range r.nodes {
 		mv := MachineView{
 			Name: m.Name, NodeID: r.ids[m.Name], Capacity: r.capacity[m.Name], Sentries: all[m.Name], Groups: groups(r.ids[m.Name]),
-			Links: links(r.tb.Context(), m, r.ids[m.Name]), Spare: r.spare, Checkpoints: checkpoints(m),
+			Links: links(r.tb.Context(), m, r.ids[m.Name]), Spare: r.spare, Checkpoints: checkpoints(m), Seeds: seeds(m),
 		}
 		if mv.Records, err = readJournal(ctx, m, r.scratch); err != nil {
 			return nil, err

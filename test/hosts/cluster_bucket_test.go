@@ -39,6 +39,7 @@ func TestClusterBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkWork(t, c, c.Server, s.ID)
+	mustRun(t, c.Server, "sandbox", "kill", s.ID)
 	c.Wait("unreferenced objects to be deleted from the bucket", func(context.Context) bool { return checkpointsIn(t, backend) == 0 })
 }
 

@@ -277,6 +277,7 @@ func updateWithBucket(u *gvisorUpdate) {
 	u.cli("sandbox", "pause", id)
 	u.upgrade(u.Server)
 	recoverOn(u, id, u.newNode("new"))
+	u.cli("sandbox", "kill", id)
 	u.Wait("an empty bucket", func(context.Context) bool {
 		list, err := u.bucket.ListBucket("kept", nil, gofakes3.ListBucketPage{})
 		return err == nil && len(list.Contents) == 0

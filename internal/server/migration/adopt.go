@@ -116,10 +116,7 @@ func (mg *Migrator) UnrecordedReplicas(ctx context.Context) (map[string]types.No
 	if err != nil {
 		return nil, err
 	}
-	return view.unrecordedReplicas(func(id types.SandboxID) bool {
-		box, ok := mg.cluster.Index.Get(id)
-		return ok && !box.State.Ended()
-	}), nil
+	return view.unrecordedReplicas(view.alive), nil
 }
 
 // unrecordedReplicas omits outdated replicas: those of a sandbox that is alive, or that has a recorded replica of a later generation.

@@ -251,6 +251,13 @@ func TestReplicaIsCreatedAndFenced(t *testing.T) {
 		if _, _, err := c.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect()); err != nil || len(records(t, c)) != 0 {
 			t.Errorf("resumed: %v, %+v", err, records(t, c))
 		}
+		servertest.Advance(t, c, 70*time.Second, c.Node, b, d)
+		if got := slices.Concat(b.Replicas(), d.Replicas()); len(got) != 1 {
+			t.Errorf("replicas of the running sandbox: %v; want the seed", got)
+		}
+		if err := c.Sandboxes.Kill(t.Context(), box.ID); err != nil {
+			t.Fatal(err)
+		}
 		// Unneeded replicas are eventually deleted.
 		for range 70 {
 			for _, n := range []*servertest.Node{c.Node, b, d} {

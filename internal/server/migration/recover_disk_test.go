@@ -140,10 +140,13 @@ func TestBucketIsCleared(t *testing.T) {
 			t.Helper()
 			return c.Sandboxes.Kill(t.Context(), id)
 		},
-		"resumed": func(t *testing.T, c *servertest.Cluster, id types.SandboxID) error {
+		"resumed and killed": func(t *testing.T, c *servertest.Cluster, id types.SandboxID) error {
 			t.Helper()
 			_, _, err := c.Sandboxes.Connect(t.Context(), id, servertest.HourConnect())
-			return err
+			if err != nil {
+				return err
+			}
+			return c.Sandboxes.Kill(t.Context(), id)
 		},
 	}
 	for name, end := range ends {

@@ -91,7 +91,11 @@ type copyView struct {
 	records map[types.SandboxID]types.Replica
 	// lostAtHome reports whether the node in a sandbox's replica record has lost the sandbox.
 	lostAtHome func(types.SandboxID) bool
-	// stored are the checkpoints that may be in the bucket. writing are those with an upload or deletion in flight.
+	// alive reports whether a sandbox exists and has not ended.
+	alive func(types.SandboxID) bool
+	// copying has the target of each replication to a node that is in flight.
+	copying map[types.SandboxID]types.NodeID
+	// stored are the checkpoints that may be in the bucket. writing has the bucketLock of each upload or deletion in flight.
 	stored    []string
 	writing   map[string]struct{}
 	templates []types.Template
@@ -109,7 +113,8 @@ const replicaGrace = time.Minute
 
 // planCopies returns a limited number of replication jobs, most urgent first. It is pure.
 func planCopies(v *copyView, most int) []Job {
-	p := copyPlan{copyView: v, limit: most}
+	p := copyPlan{copyView: v, limit: most, current: v.needed()}
+	p.nodeSeeds, p.bucketSeeds = v.findSeeds(p.current)
 	p.recoveries()
 	p.replications()
 	p.evictions()
@@ -122,6 +127,9 @@ type copyPlan struct {
 	*copyView
 	limit int
 	jobs  []Job
+	// current are the checkpoints that are needed.
+	current                map[string]struct{}
+	nodeSeeds, bucketSeeds seeds
 }
 
 // add appends a job unless the plan is full, and reports whether more fit.
@@ -249,7 +257,7 @@ func (p *copyPlan) replications() {
 		if r.Generation != box.Generation {
 			r = types.Replica{}
 		}
-		_, writing := p.writing[box.Checkpoint] // if a deletion is in flight, upload again after it
+		_, writing := p.writing[bucketLock(box.Checkpoint)] // if a deletion is in flight, upload again after it
 		if p.limits.Bucket && !r.Bucket && !writing && !p.add(Job{kind: jobReplicate, box: *box, replica: r}) {
 			return
 		}
@@ -259,7 +267,7 @@ func (p *copyPlan) replications() {
 	}
 }
 
-// nextHolder returns the node for the next replica, or nil if there are enough.
+// nextHolder returns the node for the next replica, or nil if there are enough or one is in flight. It prefers a node with a seed.
 func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replica) *nodeView {
 	count := 1
 	for _, h := range r.Holders {
@@ -270,15 +278,19 @@ func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replic
 	if count >= p.limits.SnapshotReplicas {
 		return nil
 	}
+	if n := p.node(p.copying[box.ID]); n != nil && n.ready {
+		return nil
+	}
 	made := r.MadeOn // the node may have changed since the pause
 	if made == nil {
 		made = restoreRequirements(box, home.compat)
 	}
 	bounds := p.constraints(box.TemplateID, box.Metadata)
-	return p.best(func(n *nodeView) bool {
+	suits := func(n *nodeView) bool {
 		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && bounds.Allows(n.labels, n.taints) && (!slices.Contains(r.Holders, n.id) || !n.holds(box.Checkpoint)) &&
 			!p.skip((&Job{kind: jobReplicate, Node: n.id, box: *box, replica: r}).key())
-	})
+	}
+	return cmp.Or(p.best(func(n *nodeView) bool { return n.holds(p.nodeSeeds[box.ID]) && suits(n) }), p.best(suits))
 }
 
 // restoreRequirements returns the requirements for restoring a sandbox that was paused on a node. Its files need the gVisor version that wrote them, or
@@ -399,10 +411,9 @@ func (v *copyView) needed() map[string]struct{} {
 // deletions plans the deletion of replicas and bucket objects that are not needed. During a restore it spares the replicas from before
 // this process: their sandboxes may have been paused after the backup, on a node that is lost.
 func (p *copyPlan) deletions() {
-	needed := p.needed()
 	for _, id := range p.stored {
-		_, used := needed[id]
-		if _, writing := p.writing[id]; used || writing {
+		_, used := p.current[id]
+		if _, writing := p.writing[bucketLock(id)]; used || writing || p.isBucketSeed(id) {
 			continue
 		}
 		if to := p.best(func(*nodeView) bool { return true }); to != nil && !p.add(Job{kind: jobDeleteStored, Node: to.id, checkpoint: id}) {
@@ -412,12 +423,15 @@ func (p *copyPlan) deletions() {
 	for i := range p.nodes {
 		n := &p.nodes[i]
 		for id, since := range n.replicas {
-			if _, ok := needed[id]; ok || !n.ready || p.now.Sub(since) < replicaGrace || p.restoring && !since.After(n.firstSeen) {
-				continue
-			}
-			if !p.add(Job{kind: jobDeleteReplica, Node: n.id, checkpoint: id}) {
+			if p.isObsolete(n, id, since) && !p.add(Job{kind: jobDeleteReplica, Node: n.id, checkpoint: id}) {
 				return
 			}
 		}
 	}
+}
+
+// isObsolete reports whether a node should delete a replica now.
+func (p *copyPlan) isObsolete(n *nodeView, checkpoint string, since time.Time) bool {
+	_, used := p.current[checkpoint]
+	return !used && n.ready && p.now.Sub(since) >= replicaGrace && (!p.restoring || since.After(n.firstSeen)) && !p.isNodeSeed(n, checkpoint)
 }

@@ -38,14 +38,15 @@ type Replication struct {
 	// replicas are the checkpoints that nodes store for other nodes. joined is when each node first registered with this process.
 	replicas map[types.NodeID]map[string]time.Time
 	joined   map[types.NodeID]time.Time
-	// writing are the checkpoints with a bucket upload or deletion in flight.
+	// writing and copying are those of copyView.
 	writing map[string]struct{}
+	copying map[types.SandboxID]types.NodeID
 }
 
 func newCopies() *Replication {
 	return &Replication{
 		active: make(map[string]struct{}), failed: make(map[string]time.Time),
-		writing:  make(map[string]struct{}),
+		writing: make(map[string]struct{}), copying: make(map[types.SandboxID]types.NodeID),
 		replicas: make(map[types.NodeID]map[string]time.Time), joined: make(map[types.NodeID]time.Time),
 	}
 }
@@ -76,13 +77,13 @@ func (p *Replication) add(node types.NodeID, checkpoint string, now time.Time) {
 	p.replicas[node][checkpoint] = now
 }
 
-// inBucket returns the checkpoint that a job uploads to or deletes from the bucket, or "" for any other job.
+// inBucket returns the bucketLock of a job that uploads to or deletes from the bucket, or "" for any other job.
 func (j *Job) inBucket() string {
 	switch {
 	case j.kind == jobDeleteStored:
-		return j.checkpoint
+		return bucketLock(j.checkpoint)
 	case j.kind == jobReplicate && j.Node == "":
-		return j.box.Checkpoint
+		return bucketLock(j.box.Checkpoint)
 	}
 	return ""
 }
@@ -115,6 +116,8 @@ func (p *Replication) begin(j *Job) bool {
 	p.active[key] = struct{}{}
 	if at != "" {
 		p.writing[at] = struct{}{}
+	} else if j.kind == jobReplicate {
+		p.copying[j.box.ID] = j.Node
 	}
 	return true
 }
@@ -125,6 +128,9 @@ func (p *Replication) end(j *Job, err error, now time.Time) {
 	key := j.key()
 	delete(p.active, key)
 	delete(p.writing, j.inBucket())
+	if p.copying[j.box.ID] == j.Node {
+		delete(p.copying, j.box.ID)
+	}
 	maps.DeleteFunc(p.failed, func(_ string, until time.Time) bool { return !now.Before(until) })
 	switch {
 	case err == nil && j.kind != jobEvict: // a node can stay low on disk space
@@ -178,6 +184,10 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v := &copyView{
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), templates: templates, limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
+		alive: func(id types.SandboxID) bool {
+			box, ok := mg.cluster.Index.Get(id)
+			return ok && !box.State.Ended()
+		},
 	}
 	p := mg.Replication
 	p.mu.Lock()
@@ -189,7 +199,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 			skip[key] = struct{}{}
 		}
 	}
-	v.stored, v.writing = mg.cluster.Records.StoredFor(mg.cluster.Started, now), maps.Clone(p.writing)
+	v.stored, v.writing, v.copying = mg.cluster.Records.StoredFor(mg.cluster.Started, now), maps.Clone(p.writing), maps.Clone(p.copying)
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{

@@ -21,6 +21,7 @@ func viewOf() *copyView {
 		paused:  []types.Sandbox{{ID: "s", NodeID: "a", State: types.StatePaused, Generation: 4, Checkpoint: "p"}},
 		records: map[types.SandboxID]types.Replica{}, popular: map[string]bool{}, limits: cluster.Limits{SnapshotReplicas: 2}.WithDefaults(),
 		skip: func(string) bool { return false }, lostAtHome: func(types.SandboxID) bool { return false },
+		alive: func(id types.SandboxID) bool { return id == "s" },
 	}
 }
 

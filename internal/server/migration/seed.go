@@ -1,0 +1,54 @@
+package migration
+
+import "github.com/cloister-dev/cloister/internal/core/types"
+
+// A seed is the copy of a live sandbox's previous pause. No record refers to it, so it is never recovered. It is retained so that the next
+// replication sends only what has changed.
+
+// seeds has the newest outdated checkpoint of each sandbox.
+type seeds map[types.SandboxID]string
+
+func (s seeds) add(checkpoint string) {
+	id, generation := parsePauseCheckpoint(checkpoint)
+	if _, newest := parsePauseCheckpoint(s[id]); s[id] == "" || generation > newest {
+		s[id] = checkpoint
+	}
+}
+
+// findSeeds returns the seeds on the nodes and in the bucket.
+func (v *copyView) findSeeds(needed map[string]struct{}) (onNodes, inBucket seeds) {
+	onNodes, inBucket = seeds{}, seeds{}
+	for i := range v.nodes {
+		for checkpoint := range v.nodes[i].replicas {
+			if _, ok := needed[checkpoint]; !ok {
+				onNodes.add(checkpoint)
+			}
+		}
+	}
+	for _, checkpoint := range v.stored {
+		if _, ok := needed[checkpoint]; !ok {
+			inBucket.add(checkpoint)
+		}
+	}
+	return onNodes, inBucket
+}
+
+// isNodeSeed reports whether a node should retain an outdated replica.
+func (p *copyPlan) isNodeSeed(n *nodeView, checkpoint string) bool {
+	id, _ := parsePauseCheckpoint(checkpoint)
+	r := p.records[id]
+	_, replaced := n.replicas[r.Checkpoint]
+	return p.nodeSeeds[id] == checkpoint && n.schedulable && !n.lowDisk && !replaced && len(r.Holders)+1 < p.limits.SnapshotReplicas && p.alive(id)
+}
+
+// isBucketSeed reports whether the bucket should retain an outdated checkpoint.
+func (p *copyPlan) isBucketSeed(checkpoint string) bool {
+	id, _ := parsePauseCheckpoint(checkpoint)
+	return p.bucketSeeds[id] == checkpoint && !p.records[id].Bucket && p.alive(id)
+}
+
+// bucketLock returns the key under which bucket jobs exclude each other. The checkpoints of a sandbox share objects.
+func bucketLock(checkpoint string) string {
+	id, _ := parsePauseCheckpoint(checkpoint)
+	return string(id)
+}
