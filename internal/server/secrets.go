@@ -35,13 +35,16 @@ func readSecrets(ctx context.Context, cfg *Config) (secretSet, error) {
 		{"machine-keys", "the VM key secret", &out.vms},
 		{"bucket-copies", "the bucket encryption secret", &out.copies},
 	} {
-		if s.to == &out.copies && !cfg.Limits.Bucket || s.to == &out.factors && cfg.Users == nil || s.to == &out.volumes && cfg.Volumes == nil || s.to == &out.vms && cfg.VMs == nil {
+		if s.to == &out.factors && cfg.Users == nil || s.to == &out.volumes && cfg.Volumes == nil || s.to == &out.vms && cfg.VMs == nil {
 			continue
 		}
 		var err error
 		if *s.to, err = cfg.Secrets.Secret(ctx, s.name, secretBytes); err != nil {
 			return secretSet{}, fmt.Errorf("read %s: %w", s.what, err)
 		}
+	}
+	if !cfg.Limits.Bucket { // it is stored anyway, so that a backup can decrypt what a later bucket gets
+		out.copies = nil
 	}
 	return out, nil
 }

@@ -65,11 +65,11 @@ func (a *Agent) ListUnusedImages(ctx context.Context, _ *agentv1.ListUnusedImage
 	return &agentv1.ListUnusedImagesResponse{ImageDigests: digests}, nil
 }
 
-// EvictImage deletes an unused image if the node is low on disk space and enough peers retain it.
+// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it.
 func (a *Agent) EvictImage(ctx context.Context, req *agentv1.EvictImageRequest) (*agentv1.EvictImageResponse, error) {
 	digest := req.GetImageDigest()
-	if !image.IsDigest(digest) || req.GetCopies() < 1 {
-		return nil, wire.ToConnectError(errdefs.Invalidf("evict image %.80q with %d copies: expected a digest and at least 1", digest, req.GetCopies()))
+	if stored, _ := wire.ParseImageCopy(req.GetBucketCopy()); !image.IsDigest(digest) || req.GetCopies() < 1 && stored != digest {
+		return nil, wire.ToConnectError(errdefs.Invalidf("evict image %.80q with %d copies: expected a digest, and at least 1 or its copy in the bucket", digest, req.GetCopies()))
 	}
 	im, err := a.images.Get(ctx, digest)
 	evicted := isNotFound(err)
@@ -110,6 +110,11 @@ func (ar *artifacts) evict(ctx context.Context, req *agentv1.EvictImageRequest) 
 	defer cancel()
 	if !ar.transfers.Retained(confirm, digest, peersOf(req.GetPeers()), int(req.GetCopies())) {
 		return false, nil
+	}
+	if name := req.GetBucketCopy(); name != "" {
+		if complete, _ := ar.transfers.HasCopy(confirm, name); !complete { // the next StoreImageCopy reports an error
+			return false, nil
+		}
 	}
 	done, ok := ar.held.Exclude(digest)
 	if !ok {

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // lowOnDisk returns connected nodes that reject sandboxes for lack of space while full is true. All have w.image for a template.
@@ -215,7 +216,11 @@ func TestCreateWaitsForEviction(t *testing.T) {
 func TestInvalidEviction(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		n := m.boot()
-		for _, req := range []*agentv1.EvictImageRequest{{ImageDigest: "../x", Copies: 1}, {ImageDigest: digestOf("one")}} {
+		for _, req := range []*agentv1.EvictImageRequest{
+			{ImageDigest: "../x", Copies: 1},
+			{ImageDigest: digestOf("one")},
+			{ImageDigest: digestOf("one"), BucketCopy: wire.ImageCopy(digestOf("two"), nil, "build")},
+		} {
 			if _, err := n.EvictImage(m.t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
 				m.t.Errorf("%v: %v, want an invalid argument", req, err)
 			}

@@ -12,18 +12,23 @@ import (
 // maxGap is the largest gap between two ranges that is read and discarded, which is faster than a new request.
 const maxGap = 1 << 20
 
-func (b *bucketOrigin) record(ctx context.Context, digest string) (*image.Image, error) {
-	raw, err := b.document(ctx, digest, bucketImage(digest, bucketRecord), image.MaxRecord)
+// record returns an image's record and its directory.
+func (b *bucketOrigin) record(ctx context.Context, digest string) (*image.Image, string, error) {
+	dir, err := b.imageDir(ctx, digest)
 	if err != nil {
-		return nil, err
+		return nil, "", err
+	}
+	raw, err := b.document(ctx, digest, dir+bucketRecord, image.MaxRecord)
+	if err != nil {
+		return nil, "", err
 	}
 	im, err := image.ParseRecord(raw)
-	return &im, err
+	return &im, dir, err
 }
 
 // imageObject opens one of an image's objects at an offset.
 func (b *bucketOrigin) imageObject(ctx context.Context, digest, name string, from int64) (io.ReadCloser, error) {
-	body, err := b.store.Get(ctx, bucketImage(digest, name), from, b.keys[digest])
+	body, err := b.store.Get(ctx, name, from, b.keys[digest])
 	if err != nil {
 		return nil, err
 	}
@@ -31,29 +36,33 @@ func (b *bucketOrigin) imageObject(ctx context.Context, digest, name string, fro
 }
 
 func (b *bucketOrigin) openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error) {
-	im, err := b.record(ctx, digest)
+	im, dir, err := b.record(ctx, digest)
 	if err != nil {
 		return nil, nil, err
 	}
 	if from >= im.Bytes {
 		return im, io.NopCloser(strings.NewReader("")), nil
 	}
-	body, err := b.imageObject(ctx, digest, bucketRootfs, from)
+	body, err := b.imageObject(ctx, digest, dir+bucketRootfs, from)
 	return im, body, err
 }
 
 func (b *bucketOrigin) openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error) {
-	im, err := b.record(ctx, digest)
+	im, dir, err := b.record(ctx, digest)
 	if err != nil {
 		return nil, nil, err
 	}
-	body, err := b.imageObject(ctx, digest, bucketIndex, 0)
+	body, err := b.imageObject(ctx, digest, dir+bucketIndex, 0)
 	return im, body, err
 }
 
 func (b *bucketOrigin) openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error) {
+	dir, err := b.imageDir(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
 	return &rangeReader{ranges: ranges, open: func(from int64) (io.ReadCloser, error) {
-		return b.imageObject(ctx, digest, bucketRootfs, from)
+		return b.imageObject(ctx, digest, dir+bucketRootfs, from)
 	}}, nil
 }
 
@@ -102,20 +111,25 @@ func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest stri
 	if err == nil || !isNotFound(err) {
 		return 0, err
 	}
+	return t.putImage(ctx, b, digest, bucketImage(digest, ""))
+}
+
+// putImage writes an image's objects to a directory, its record last.
+func (t *Transfers) putImage(ctx context.Context, b *bucketOrigin, digest, dir string) (moved int64, err error) {
 	im, f, err := t.cfg.Images.Open(ctx, digest)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = f.Close() }() // read-only
-	if err := b.store.Put(ctx, bucketImage(digest, bucketRootfs), f, im.Bytes, b.keys[digest]); err != nil {
+	if err := b.store.Put(ctx, dir+bucketRootfs, f, im.Bytes, b.keys[digest]); err != nil {
 		return 0, err
 	}
 	var index bytes.Buffer
 	if err := t.cfg.Images.WriteIndex(ctx, digest, &index); err != nil {
 		return im.Bytes, err
 	}
-	if err := b.store.Put(ctx, bucketImage(digest, bucketIndex), bytes.NewReader(index.Bytes()), int64(index.Len()), b.keys[digest]); err != nil {
+	if err := b.store.Put(ctx, dir+bucketIndex, bytes.NewReader(index.Bytes()), int64(index.Len()), b.keys[digest]); err != nil {
 		return im.Bytes, err
 	}
-	return im.Bytes + int64(index.Len()), b.putDocument(ctx, digest, bucketImage(digest, bucketRecord), im)
+	return im.Bytes + int64(index.Len()), b.putDocument(ctx, digest, dir+bucketRecord, im)
 }

@@ -56,6 +56,8 @@ type Cluster struct {
 	Started time.Time
 	// Restoring is set while the store may be older than the nodes. See package restore.
 	Restoring atomic.Bool
+	// Upgraded is set while the cluster may write data that the previous release cannot read.
+	Upgraded atomic.Bool
 	// BackupCreatedAt is the time of the backup of a pending restore. It is zero if that is unknown, and is set before requests are served.
 	BackupCreatedAt time.Time
 

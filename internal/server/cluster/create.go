@@ -33,6 +33,8 @@ func (c *Cluster) Create(ctx context.Context, node types.NodeID, msg *agentv1.Cr
 		c.Nodes.SetImage(node, msg.GetCheckpointId(), true)
 	case errors.Is(err, errdefs.ErrNotFound) && !lacks && c.Nodes.Lacks(node, what): // an eviction overtook the request
 		return c.Create(ctx, node, msg)
+	case errors.Is(err, errdefs.ErrNotFound) && msg.GetBucket() && len(msg.GetPeers()) == 0: // an offline node may have it
+		err = MarkedAs(errdefs.Unavailablef("no ready node has the template: %v", err), ErrTemplateMissing)
 	case errors.Is(err, errdefs.ErrNotFound):
 		c.Nodes.SetImage(node, what, false)
 		err = MarkedAs(err, ErrTemplateMissing)

@@ -77,14 +77,14 @@ func (f *NodeTable) updateHolders(id types.NodeID, before, after map[string]stru
 	}
 }
 
-// fetchable reports whether a ready node has the image or checkpoint. It requires mu.
+// fetchable is Fetchable for callers that hold mu.
 func (f *NodeTable) fetchable(what string) bool {
 	for id := range f.holders[what] {
 		if f.members[id].state == types.NodeReady {
 			return true
 		}
 	}
-	return false
+	return f.mayBeInBucket(what)
 }
 
 // Holders returns the ready nodes, including cordoned ones, that have an image or checkpoint, sorted by ID.

@@ -124,6 +124,7 @@ type NodeTable struct {
 	at    map[types.NodeID]int
 	// holders maps an image or checkpoint to the nodes that have it, in any state.
 	holders map[string]map[types.NodeID]struct{}
+	bucket  BucketImages
 	epoch   int64
 	// next is the round_robin position. sticky has the last node of each sticky key.
 	next   int
@@ -157,6 +158,7 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.epoch = max(f.epoch+1, now.UnixNano())
+	f.bucket.changes++ // the node may have evicted images for another leader
 	n.RegisteredAt, n.State = now.UTC(), types.NodeReady
 	m := &nodeEntry{
 		record: n, compat: n.Compatibility(), state: types.NodeReady, announced: types.NodeReady, stateAt: now, epoch: f.epoch, lastSeen: time.Now(), load: Load{Capacity: n.Capacity},

@@ -24,6 +24,8 @@ const (
 	jobDeleteRecord jobKind = "unrecord"
 	// jobReplicate replicates a paused sandbox's checkpoint to Node, or to the bucket if Node is empty.
 	jobReplicate jobKind = "guard"
+	// jobSyncImages lists the evicted images in the bucket, and deletes those that no build needs.
+	jobSyncImages jobKind = "sync_images"
 	// jobEvict has Node evict unused images.
 	jobEvict jobKind = "evict"
 	// jobPrefetch prefetches a template build on Node, and starts warm sandboxes if warm is set.
@@ -48,6 +50,8 @@ type Job struct {
 	checkpoint string
 	// copies is set for jobEvict. It has the number of nodes that should have each image, or -1 for all.
 	copies map[string]int
+	// storable is set for jobEvict. It has the images that Node may move to the bucket.
+	storable map[string]buildRef
 }
 
 // key identifies the job for deduplication and backoff.
@@ -104,6 +108,9 @@ type copyView struct {
 	limits  cluster.Limits
 	// restoring means that the records may be older than the nodes.
 	restoring bool
+	// bucket has the evicted images. upgraded means that every node can fetch them.
+	bucket   cluster.BucketImages
+	upgraded bool
 	// skip reports whether a job is in flight or in backoff.
 	skip func(key string) bool
 }
@@ -117,6 +124,7 @@ func planCopies(v *copyView, most int) []Job {
 	p.nodeSeeds, p.bucketSeeds = v.findSeeds(p.current)
 	p.recoveries()
 	p.replications()
+	p.imageSync()
 	p.evictions()
 	p.prefetches()
 	p.deletions()
@@ -355,8 +363,8 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
 		key = b.ID
 	}
 	count, from := p.sources(b)
-	if count == 0 || key == "" {
-		return true // no node has it to copy from
+	if count == 0 && !p.bucket.Complete[key] || key == "" {
+		return true // there is no source to copy from
 	}
 	want, engine := p.wanted(t), t.Engine
 	if b.Checkpoint != "" {

@@ -53,6 +53,7 @@ func (ns *Manager) updateFormat(atLeast int64) {
 	if f.inUse = f.stored; f.stored > 1 && len(ns.cluster.Nodes.OlderThan(formatRelease)) > 0 {
 		f.inUse = 1
 	}
+	ns.cluster.Upgraded.Store(f.inUse >= types.CheckpointFormat)
 }
 
 func (f *format) current() int64 {

@@ -105,7 +105,8 @@ func (m *Manager) describeSnapshot(ctx context.Context, node types.NodeID, id st
 	return fmt.Sprintf("this snapshot of %s (%s, %s)", source, wire.TimeFromWire(point.GetCreatedAt()).UTC().Format(time.RFC3339), types.FormatBytes(point.GetBytes()))
 }
 
-// missingTemplates returns the templates and snapshots with a tag whose data no node has. It returns none while a node is silent.
+// missingTemplates returns the templates and snapshots with a tag whose data neither a node nor the bucket has. It returns none while a
+// node is silent.
 func (m *Manager) missingTemplates(ctx context.Context) ([]Difference, error) {
 	if _, silent := m.nodes(); len(silent) > 0 {
 		return nil, nil
@@ -120,7 +121,7 @@ func (m *Manager) missingTemplates(ctx context.Context) ([]Difference, error) {
 			if b.Checkpoint != "" {
 				data = b.ID
 			}
-			if b.State == types.BuildReady && len(m.cfg.Cluster.Nodes.Holders(data)) == 0 {
+			if b.State == types.BuildReady && !m.cfg.Cluster.Nodes.Fetchable(data) {
 				advice := fmt.Sprintf("no node has the data of %s:%s in project %s: delete it, or create it again", templates.NameFor(*t, string(t.ID)), tag, t.Project)
 				out = append(out, Difference{Kind: "missing_template", ID: string(t.ID) + ":" + tag, Advice: advice})
 			}

@@ -161,7 +161,7 @@ func (n *Node) Fetch(_ context.Context, req *agentv1.FetchRequest) (*agentv1.Fet
 			if slices.Contains(n.imageDigests(), req.GetImageDigest()) {
 				return nil
 			}
-			if !found {
+			if !found && (!req.GetBucket() || !n.moving.agents.hasImageCopy(req.GetImageDigest(), req.GetKeys())) {
 				return notHere("image " + req.GetImageDigest())
 			}
 			if n.moving.images == nil {
@@ -452,7 +452,7 @@ func (n *Node) obtain(req *agentv1.CreateRequest) error {
 	if n.moving.images == nil || n.moving.images[d] {
 		return nil
 	}
-	if len(req.GetPeers()) == 0 {
+	if len(req.GetPeers()) == 0 && (!req.GetBucket() || !n.moving.agents.hasImageCopy(d, req.GetKeys())) {
 		return notHere("image " + d)
 	}
 	n.moving.images[d] = true

@@ -373,6 +373,8 @@ type Agents struct {
 	nodes map[types.NodeID]agentv1connect.AgentServiceClient
 	// bucket is what the nodes stored, by checkpoint.
 	bucket map[string]kept
+	// imageCopies has the names of the evicted images in the bucket.
+	imageCopies map[string]bool
 }
 
 // kept is a checkpoint in the fake bucket, with its encryption key if it has one.

@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
 // PushRequest describes where to push a template's image.
@@ -27,11 +28,20 @@ type PushRequest struct {
 	RegistryPassword string
 }
 
-// pushNode returns the node that pushes an image. Errors: ErrConflict if the requested node lacks the image, ErrUnavailable if all nodes
-// do.
-func (c *Manager) pushNode(image string, req *PushRequest) (types.NodeID, error) {
+// pushNode returns the node that pushes an image. That node first fetches an image that only the bucket has.
+// Errors: ErrConflict if only other nodes than the requested one have the image, ErrUnavailable if it has no source.
+func (c *Manager) pushNode(ctx context.Context, id types.TemplateID, image string, req *PushRequest) (node types.NodeID, err error) {
 	holders := c.cluster.Nodes.Holders(image)
 	switch {
+	case len(holders) == 0 && c.cluster.Nodes.Fetchable(image):
+		if node = req.Node; node == "" {
+			if node, err = c.nodeFor(&agentv1.BuildRequest{BaseImageDigest: image}); err != nil {
+				return "", err
+			}
+		}
+		ctx, cancel := context.WithTimeout(ctx, cluster.CopyDeadline)
+		defer cancel()
+		return node, c.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: image, TemplateId: string(id)})
 	case len(holders) == 0:
 		return "", errdefs.Unavailablef("no ready node has the image of template %q", req.Template)
 	case req.Node == "":
@@ -63,7 +73,7 @@ func (c *Manager) PushTemplate(ctx context.Context, req PushRequest) (types.Temp
 	if t.Kind == types.TemplateSnapshot {
 		return none(errdefs.Unsupportedf("template %q is a snapshot; only built templates can be pushed", req.Template))
 	}
-	holder, err := c.pushNode(b.ImageDigest, &req)
+	holder, err := c.pushNode(ctx, t.ID, b.ImageDigest, &req)
 	if err != nil {
 		return none(err)
 	}

@@ -7291,10 +7291,12 @@ type EvictImageRequest struct {
 	ImageDigest string                 `protobuf:"bytes,1,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
 	// The nodes to request a confirmation from, in order.
 	Peers []*Peer `protobuf:"bytes,2,rep,name=peers,proto3" json:"peers,omitempty"`
-	// How many of them must confirm; at least 1.
+	// How many of them must confirm; at least 1 without bucket_copy.
 	Copies int32 `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`
 	// The node's registration with the caller. After a newer one, the node evicts nothing.
-	Epoch         int64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch int64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The name of a copy of the image that must be complete in the bucket.
+	BucketCopy    string `protobuf:"bytes,5,opt,name=bucket_copy,json=bucketCopy,proto3" json:"bucket_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7357,6 +7359,13 @@ func (x *EvictImageRequest) GetEpoch() int64 {
 	return 0
 }
 
+func (x *EvictImageRequest) GetBucketCopy() string {
+	if x != nil {
+		return x.BucketCopy
+	}
+	return ""
+}
+
 type EvictImageResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Evicted bool                   `protobuf:"varint,1,opt,name=evicted,proto3" json:"evicted,omitempty"`
@@ -7410,6 +7419,265 @@ func (x *EvictImageResponse) GetLowDisk() bool {
 	return false
 }
 
+type StoreImageCopyRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ImageDigest string                 `protobuf:"bytes,1,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
+	// A build that has the image.
+	BuildId string `protobuf:"bytes,2,opt,name=build_id,json=buildId,proto3" json:"build_id,omitempty"`
+	// The image's encryption key.
+	Key           []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreImageCopyRequest) Reset() {
+	*x = StoreImageCopyRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreImageCopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreImageCopyRequest) ProtoMessage() {}
+
+func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
+func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+}
+
+func (x *StoreImageCopyRequest) GetImageDigest() string {
+	if x != nil {
+		return x.ImageDigest
+	}
+	return ""
+}
+
+func (x *StoreImageCopyRequest) GetBuildId() string {
+	if x != nil {
+		return x.BuildId
+	}
+	return ""
+}
+
+func (x *StoreImageCopyRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+type StoreImageCopyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreImageCopyResponse) Reset() {
+	*x = StoreImageCopyResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreImageCopyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreImageCopyResponse) ProtoMessage() {}
+
+func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
+func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+}
+
+type ListImageCopiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListImageCopiesRequest) Reset() {
+	*x = ListImageCopiesRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListImageCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListImageCopiesRequest) ProtoMessage() {}
+
+func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+}
+
+type ListImageCopiesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether each copy is complete, by name.
+	Copies        map[string]bool `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListImageCopiesResponse) Reset() {
+	*x = ListImageCopiesResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListImageCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListImageCopiesResponse) ProtoMessage() {}
+
+func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+type RemoveImageCopyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveImageCopyRequest) Reset() {
+	*x = RemoveImageCopyRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveImageCopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveImageCopyRequest) ProtoMessage() {}
+
+func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
+func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *RemoveImageCopyRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RemoveImageCopyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveImageCopyResponse) Reset() {
+	*x = RemoveImageCopyResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveImageCopyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveImageCopyResponse) ProtoMessage() {}
+
+func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
+func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+}
+
 type Load struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Capacity  *Resources             `protobuf:"bytes,1,opt,name=capacity,proto3" json:"capacity,omitempty"`
@@ -7431,7 +7699,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7443,7 +7711,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7456,7 +7724,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -8158,15 +8426,31 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x16RemoveTemplateResponse\"\x19\n" +
 	"\x17ListUnusedImagesRequest\"?\n" +
 	"\x18ListUnusedImagesResponse\x12#\n" +
-	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\"\x8a\x01\n" +
+	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\"\xab\x01\n" +
 	"\x11EvictImageRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12$\n" +
 	"\x05peers\x18\x02 \x03(\v2\x0e.agent.v1.PeerR\x05peers\x12\x16\n" +
 	"\x06copies\x18\x03 \x01(\x05R\x06copies\x12\x14\n" +
-	"\x05epoch\x18\x04 \x01(\x03R\x05epoch\"I\n" +
+	"\x05epoch\x18\x04 \x01(\x03R\x05epoch\x12\x1f\n" +
+	"\vbucket_copy\x18\x05 \x01(\tR\n" +
+	"bucketCopy\"I\n" +
 	"\x12EvictImageResponse\x12\x18\n" +
 	"\aevicted\x18\x01 \x01(\bR\aevicted\x12\x19\n" +
-	"\blow_disk\x18\x02 \x01(\bR\alowDisk\"\xd1\x02\n" +
+	"\blow_disk\x18\x02 \x01(\bR\alowDisk\"g\n" +
+	"\x15StoreImageCopyRequest\x12!\n" +
+	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12\x19\n" +
+	"\bbuild_id\x18\x02 \x01(\tR\abuildId\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\x18\n" +
+	"\x16StoreImageCopyResponse\"\x18\n" +
+	"\x16ListImageCopiesRequest\"\x9b\x01\n" +
+	"\x17ListImageCopiesResponse\x12E\n" +
+	"\x06copies\x18\x01 \x03(\v2-.agent.v1.ListImageCopiesResponse.CopiesEntryR\x06copies\x1a9\n" +
+	"\vCopiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\",\n" +
+	"\x16RemoveImageCopyRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
+	"\x17RemoveImageCopyResponse\"\xd1\x02\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -8204,7 +8488,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xc1\x16\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xc6\x18\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -8225,7 +8509,10 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0eRemoveTemplate\x12\x1f.agent.v1.RemoveTemplateRequest\x1a .agent.v1.RemoveTemplateResponse\x12Y\n" +
 	"\x10ListUnusedImages\x12!.agent.v1.ListUnusedImagesRequest\x1a\".agent.v1.ListUnusedImagesResponse\x12G\n" +
 	"\n" +
-	"EvictImage\x12\x1b.agent.v1.EvictImageRequest\x1a\x1c.agent.v1.EvictImageResponse\x12P\n" +
+	"EvictImage\x12\x1b.agent.v1.EvictImageRequest\x1a\x1c.agent.v1.EvictImageResponse\x12S\n" +
+	"\x0eStoreImageCopy\x12\x1f.agent.v1.StoreImageCopyRequest\x1a .agent.v1.StoreImageCopyResponse\x12V\n" +
+	"\x0fListImageCopies\x12 .agent.v1.ListImageCopiesRequest\x1a!.agent.v1.ListImageCopiesResponse\x12V\n" +
+	"\x0fRemoveImageCopy\x12 .agent.v1.RemoveImageCopyRequest\x1a!.agent.v1.RemoveImageCopyResponse\x12P\n" +
 	"\rDescribeImage\x12\x1e.agent.v1.DescribeImageRequest\x1a\x1f.agent.v1.DescribeImageResponse\x128\n" +
 	"\x05Pause\x12\x16.agent.v1.PauseRequest\x1a\x17.agent.v1.PauseResponse\x12;\n" +
 	"\x06Resume\x12\x17.agent.v1.ResumeRequest\x1a\x18.agent.v1.ResumeResponse\x12A\n" +
@@ -8263,7 +8550,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -8373,29 +8660,36 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*ListUnusedImagesResponse)(nil),     // 105: agent.v1.ListUnusedImagesResponse
 	(*EvictImageRequest)(nil),            // 106: agent.v1.EvictImageRequest
 	(*EvictImageResponse)(nil),           // 107: agent.v1.EvictImageResponse
-	(*Load)(nil),                         // 108: agent.v1.Load
-	nil,                                  // 109: agent.v1.Storage.ParametersEntry
-	nil,                                  // 110: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 111: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 112: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 113: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 114: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 115: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 116: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 117: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 118: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 119: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 120: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 121: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 122: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 123: agent.v1.BuildRequest.SecretsEntry
-	(*timestamppb.Timestamp)(nil),        // 124: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 125: google.protobuf.Duration
+	(*StoreImageCopyRequest)(nil),        // 108: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 109: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 110: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 111: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 112: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 113: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 114: agent.v1.Load
+	nil,                                  // 115: agent.v1.Storage.ParametersEntry
+	nil,                                  // 116: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 117: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 118: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 119: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 120: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 121: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 122: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 123: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 124: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 125: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 126: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 127: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 128: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 129: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 130: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 131: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 132: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	124, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	125, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	131, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	132, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8404,113 +8698,113 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	109, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	115, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	124, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	131, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	125, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	132, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	110, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	116, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	111, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	117, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	125, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	125, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	125, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	132, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	132, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	132, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	108, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	114, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	112, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	118, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	114, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	114, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	108, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	114, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	114, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	124, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	131, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	113, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	119, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	125, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	114, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	132, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	114, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	114, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	114, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	120, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	115, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	121, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	116, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	124, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	124, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	124, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	122, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	131, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	131, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	131, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	124, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	131, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	125, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	125, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	132, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	132, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	117, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	118, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	125, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	123, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	124, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	132, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	119, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	125, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	108, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	114, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	132, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	120, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	126, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
 	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	124, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	124, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	131, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	131, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
 	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	124, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	124, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	124, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	131, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	131, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	131, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
 	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	124, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	124, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	121, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	131, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	131, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	127, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
 	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
 	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
 	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	122, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	128, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
 	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	123, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	125, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	129, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	132, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
 	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
@@ -8518,95 +8812,102 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	70,  // 122: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
 	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
 	31,  // 124: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	70,  // 125: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 126: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 127: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 128: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 129: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 130: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 131: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 132: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 133: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 134: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 135: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 136: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 137: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 138: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 139: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 140: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 141: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 142: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	104, // 143: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	106, // 144: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	68,  // 145: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 146: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 147: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 148: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 149: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 150: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 151: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 152: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 153: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 154: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 155: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 156: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 157: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 158: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 159: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 160: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 161: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 162: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 163: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 164: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 165: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 166: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 167: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 168: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 169: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 170: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 171: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 172: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 173: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 174: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 175: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 176: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 177: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 178: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 179: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 180: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 181: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 182: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 183: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	105, // 184: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	107, // 185: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	69,  // 186: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 187: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 188: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 189: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 190: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 191: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 192: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 193: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 194: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 195: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 196: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 197: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 198: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 199: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 200: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 201: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 202: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 203: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 204: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 205: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 206: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 207: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 208: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	168, // [168:209] is the sub-list for method output_type
-	127, // [127:168] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	130, // 125: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	70,  // 126: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 127: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 128: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 129: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 130: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 131: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 132: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 133: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 134: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 135: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 136: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 137: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 138: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 139: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 140: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 141: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 142: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 143: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	104, // 144: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	106, // 145: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	108, // 146: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	110, // 147: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	112, // 148: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	68,  // 149: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 150: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 151: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 152: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 153: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 154: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 155: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 156: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 157: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 158: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 159: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 160: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 161: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 162: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 163: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 164: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 165: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 166: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 167: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 168: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 169: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 170: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 171: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 172: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 173: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 174: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 175: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 176: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 177: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 178: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 179: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 180: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 181: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 182: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 183: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 184: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 185: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 186: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 187: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	105, // 188: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	107, // 189: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	109, // 190: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	111, // 191: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	113, // 192: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	69,  // 193: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 194: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 195: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 196: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 197: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 198: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 199: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 200: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 201: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 202: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 203: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 204: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 205: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 206: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 207: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 208: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 209: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 210: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 211: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 212: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 213: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 214: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 215: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	172, // [172:216] is the sub-list for method output_type
+	128, // [128:172] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -8621,7 +8922,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   121,
+			NumMessages:   128,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

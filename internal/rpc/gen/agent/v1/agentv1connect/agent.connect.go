@@ -75,6 +75,15 @@ const (
 	AgentServiceListUnusedImagesProcedure = "/agent.v1.AgentService/ListUnusedImages"
 	// AgentServiceEvictImageProcedure is the fully-qualified name of the AgentService's EvictImage RPC.
 	AgentServiceEvictImageProcedure = "/agent.v1.AgentService/EvictImage"
+	// AgentServiceStoreImageCopyProcedure is the fully-qualified name of the AgentService's
+	// StoreImageCopy RPC.
+	AgentServiceStoreImageCopyProcedure = "/agent.v1.AgentService/StoreImageCopy"
+	// AgentServiceListImageCopiesProcedure is the fully-qualified name of the AgentService's
+	// ListImageCopies RPC.
+	AgentServiceListImageCopiesProcedure = "/agent.v1.AgentService/ListImageCopies"
+	// AgentServiceRemoveImageCopyProcedure is the fully-qualified name of the AgentService's
+	// RemoveImageCopy RPC.
+	AgentServiceRemoveImageCopyProcedure = "/agent.v1.AgentService/RemoveImageCopy"
 	// AgentServiceDescribeImageProcedure is the fully-qualified name of the AgentService's
 	// DescribeImage RPC.
 	AgentServiceDescribeImageProcedure = "/agent.v1.AgentService/DescribeImage"
@@ -166,9 +175,15 @@ type AgentServiceClient interface {
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
 	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
-	// EvictImage deletes an unused image if the node is low on disk space and enough peers confirm that they retain it. Nodes before 0.3
-	// return UNIMPLEMENTED.
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
+	// return UNIMPLEMENTED, also for the next three calls.
 	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
+	// StoreImageCopy uploads an image to the bucket, as the copy HEX/KEY-ID/BUILD. It succeeds if that copy is already complete.
+	StoreImageCopy(context.Context, *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error)
+	// ListImageCopies lists those copies. A node without a bucket returns UNIMPLEMENTED.
+	ListImageCopies(context.Context, *v1.ListImageCopiesRequest) (*v1.ListImageCopiesResponse, error)
+	// RemoveImageCopy deletes a copy from the bucket. It succeeds if there is none.
+	RemoveImageCopy(context.Context, *v1.RemoveImageCopyRequest) (*v1.RemoveImageCopyResponse, error)
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
@@ -344,6 +359,24 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("EvictImage")),
 			connect.WithClientOptions(opts...),
 		),
+		storeImageCopy: connect.NewClient[v1.StoreImageCopyRequest, v1.StoreImageCopyResponse](
+			httpClient,
+			baseURL+AgentServiceStoreImageCopyProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("StoreImageCopy")),
+			connect.WithClientOptions(opts...),
+		),
+		listImageCopies: connect.NewClient[v1.ListImageCopiesRequest, v1.ListImageCopiesResponse](
+			httpClient,
+			baseURL+AgentServiceListImageCopiesProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("ListImageCopies")),
+			connect.WithClientOptions(opts...),
+		),
+		removeImageCopy: connect.NewClient[v1.RemoveImageCopyRequest, v1.RemoveImageCopyResponse](
+			httpClient,
+			baseURL+AgentServiceRemoveImageCopyProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("RemoveImageCopy")),
+			connect.WithClientOptions(opts...),
+		),
 		describeImage: connect.NewClient[v1.DescribeImageRequest, v1.DescribeImageResponse](
 			httpClient,
 			baseURL+AgentServiceDescribeImageProcedure,
@@ -505,6 +538,9 @@ type agentServiceClient struct {
 	removeTemplate       *connect.Client[v1.RemoveTemplateRequest, v1.RemoveTemplateResponse]
 	listUnusedImages     *connect.Client[v1.ListUnusedImagesRequest, v1.ListUnusedImagesResponse]
 	evictImage           *connect.Client[v1.EvictImageRequest, v1.EvictImageResponse]
+	storeImageCopy       *connect.Client[v1.StoreImageCopyRequest, v1.StoreImageCopyResponse]
+	listImageCopies      *connect.Client[v1.ListImageCopiesRequest, v1.ListImageCopiesResponse]
+	removeImageCopy      *connect.Client[v1.RemoveImageCopyRequest, v1.RemoveImageCopyResponse]
 	describeImage        *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
 	pause                *connect.Client[v1.PauseRequest, v1.PauseResponse]
 	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
@@ -686,6 +722,33 @@ func (c *agentServiceClient) ListUnusedImages(ctx context.Context, req *v1.ListU
 // EvictImage calls agent.v1.AgentService.EvictImage.
 func (c *agentServiceClient) EvictImage(ctx context.Context, req *v1.EvictImageRequest) (*v1.EvictImageResponse, error) {
 	response, err := c.evictImage.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// StoreImageCopy calls agent.v1.AgentService.StoreImageCopy.
+func (c *agentServiceClient) StoreImageCopy(ctx context.Context, req *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error) {
+	response, err := c.storeImageCopy.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListImageCopies calls agent.v1.AgentService.ListImageCopies.
+func (c *agentServiceClient) ListImageCopies(ctx context.Context, req *v1.ListImageCopiesRequest) (*v1.ListImageCopiesResponse, error) {
+	response, err := c.listImageCopies.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RemoveImageCopy calls agent.v1.AgentService.RemoveImageCopy.
+func (c *agentServiceClient) RemoveImageCopy(ctx context.Context, req *v1.RemoveImageCopyRequest) (*v1.RemoveImageCopyResponse, error) {
+	response, err := c.removeImageCopy.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -932,9 +995,15 @@ type AgentServiceHandler interface {
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
 	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
-	// EvictImage deletes an unused image if the node is low on disk space and enough peers confirm that they retain it. Nodes before 0.3
-	// return UNIMPLEMENTED.
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
+	// return UNIMPLEMENTED, also for the next three calls.
 	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
+	// StoreImageCopy uploads an image to the bucket, as the copy HEX/KEY-ID/BUILD. It succeeds if that copy is already complete.
+	StoreImageCopy(context.Context, *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error)
+	// ListImageCopies lists those copies. A node without a bucket returns UNIMPLEMENTED.
+	ListImageCopies(context.Context, *v1.ListImageCopiesRequest) (*v1.ListImageCopiesResponse, error)
+	// RemoveImageCopy deletes a copy from the bucket. It succeeds if there is none.
+	RemoveImageCopy(context.Context, *v1.RemoveImageCopyRequest) (*v1.RemoveImageCopyResponse, error)
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
@@ -1104,6 +1173,24 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceEvictImageProcedure,
 		svc.EvictImage,
 		connect.WithSchema(agentServiceMethods.ByName("EvictImage")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceStoreImageCopyHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceStoreImageCopyProcedure,
+		svc.StoreImageCopy,
+		connect.WithSchema(agentServiceMethods.ByName("StoreImageCopy")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceListImageCopiesHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceListImageCopiesProcedure,
+		svc.ListImageCopies,
+		connect.WithSchema(agentServiceMethods.ByName("ListImageCopies")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceRemoveImageCopyHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceRemoveImageCopyProcedure,
+		svc.RemoveImageCopy,
+		connect.WithSchema(agentServiceMethods.ByName("RemoveImageCopy")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceDescribeImageHandler := connect.NewUnaryHandlerSimple(
@@ -1282,6 +1369,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceListUnusedImagesHandler.ServeHTTP(w, r)
 		case AgentServiceEvictImageProcedure:
 			agentServiceEvictImageHandler.ServeHTTP(w, r)
+		case AgentServiceStoreImageCopyProcedure:
+			agentServiceStoreImageCopyHandler.ServeHTTP(w, r)
+		case AgentServiceListImageCopiesProcedure:
+			agentServiceListImageCopiesHandler.ServeHTTP(w, r)
+		case AgentServiceRemoveImageCopyProcedure:
+			agentServiceRemoveImageCopyHandler.ServeHTTP(w, r)
 		case AgentServiceDescribeImageProcedure:
 			agentServiceDescribeImageHandler.ServeHTTP(w, r)
 		case AgentServicePauseProcedure:
@@ -1407,6 +1500,18 @@ func (UnimplementedAgentServiceHandler) ListUnusedImages(context.Context, *v1.Li
 
 func (UnimplementedAgentServiceHandler) EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.EvictImage is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) StoreImageCopy(context.Context, *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.StoreImageCopy is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) ListImageCopies(context.Context, *v1.ListImageCopiesRequest) (*v1.ListImageCopiesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ListImageCopies is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) RemoveImageCopy(context.Context, *v1.RemoveImageCopyRequest) (*v1.RemoveImageCopyResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.RemoveImageCopy is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error) {

@@ -1,0 +1,118 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
+
+// relistAfter is the maximum age of the listing of the bucket's images.
+const relistAfter = time.Hour
+
+// imageSync plans a listing of the bucket's images if the last one is out of date, or has an image that no build uses.
+func (p *copyPlan) imageSync() {
+	if !p.limits.Bucket {
+		return
+	}
+	unused := maps.Clone(p.bucket.Complete)
+	for i := range p.templates {
+		for _, b := range p.templates[i].Builds {
+			delete(unused, b.ImageDigest)
+		}
+	}
+	if p.bucket.Stale() || len(unused) > 0 && !p.restoring || !p.bucket.ListedAt.IsZero() && p.now.Sub(p.bucket.ListedAt) > relistAfter {
+		p.add(Job{kind: jobSyncImages})
+	}
+}
+
+// syncImages lists the bucket's images and deletes the obsolete copies, through a random node that supports that.
+func (mg *Migrator) syncImages(ctx context.Context) error {
+	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
+	for _, i := range rand.Perm(len(nodes)) {
+		if !nodes[i].Ready {
+			continue
+		}
+		copies, err := mg.listImageCopies(ctx, nodes[i].ID)
+		if errors.Is(err, errdefs.ErrUnsupported) {
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("node %s: list the images in the bucket: %w", nodes[i].ID, err)
+		}
+		complete := map[string]bool{}
+		for name, ok := range copies {
+			digest, _ := wire.ParseImageCopy(name)
+			complete[digest] = complete[digest] || ok
+		}
+		mg.cluster.Nodes.SetBucketImages(before, complete, time.Now())
+		return mg.removeObsolete(ctx, nodes[i].ID, copies)
+	}
+	return errdefs.Conflictf("no ready node can list the images in the bucket")
+}
+
+// listImageCopies returns this cluster's copies, and whether each is complete.
+func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (map[string]bool, error) {
+	agent, err := mg.cluster.Agent(node)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
+	defer cancel()
+	resp, err := agent.ListImageCopies(ctx, &agentv1.ListImageCopiesRequest{})
+	maps.DeleteFunc(resp.GetCopies(), func(name string, _ bool) bool {
+		digest, build := wire.ParseImageCopy(name)
+		return name != wire.ImageCopy(digest, mg.cluster.CopyKeys(digest)[digest], build)
+	})
+	return resp.GetCopies(), wire.FromNode(node, err)
+}
+
+// removeObsolete reads the templates after the listing, so a copy's build is missing only if it was deleted.
+func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copies map[string]bool) error {
+	if len(copies) == 0 || mg.cluster.Restoring.Load() {
+		return nil
+	}
+	all, err := mg.templates.Records.Templates(ctx)
+	if err != nil {
+		return fmt.Errorf("read the templates: %w", err)
+	}
+	agent, err := mg.cluster.Agent(node)
+	if err != nil {
+		return err
+	}
+	for _, name := range obsoleteCopies(copies, all) {
+		if _, err := agent.RemoveImageCopy(ctx, &agentv1.RemoveImageCopyRequest{Name: name}); err != nil {
+			return fmt.Errorf("node %s: remove image %s from the bucket: %w", node, name, wire.FromNode(node, err))
+		}
+	}
+	return nil
+}
+
+// obsoleteCopies returns the copies of deleted builds, except those that other builds with the same image depend on. An eviction relies
+// only on the copy of a build that exists, and build IDs are not reused. A deletion can therefore take effect at any later time.
+func obsoleteCopies(copies map[string]bool, all []types.Template) (names []string) {
+	builds, needed := map[string]bool{}, map[string]bool{}
+	for i := range all {
+		for _, b := range all[i].Builds {
+			builds[b.ID], needed[b.ImageDigest] = true, true
+		}
+	}
+	for name, complete := range copies {
+		if digest, build := wire.ParseImageCopy(name); complete && builds[build] {
+			delete(needed, digest)
+		}
+	}
+	for name := range copies {
+		if digest, build := wire.ParseImageCopy(name); !builds[build] && !needed[digest] {
+			names = append(names, name)
+		}
+	}
+	return names
+}
