@@ -28,11 +28,11 @@ const (
 func (l Limits) MaxOf(kind ObjectKind) int {
 	byDefault := 1000
 	switch kind {
-	case KindSnapshots, KindVolumes, KindVMs:
+	case KindTemplates, KindSnapshots, KindVolumes, KindVMs:
 		byDefault = 10_000
 	case KindWorkshops:
 		byDefault = 100
-	case KindKeys, KindTemplates, KindNetworks, KindImages, KindSecrets:
+	case KindKeys, KindNetworks, KindImages, KindSecrets:
 	}
 	return cmp.Or(l.MaxObjects, byDefault)
 }

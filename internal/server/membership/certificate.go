@@ -278,7 +278,7 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 	if m.Role != types.RoleNode {
 		return nil, wire.ToConnectError(errdefs.Deniedf("only nodes can list templates: %s is not a node", m))
 	}
-	all, err := ms.templates.Records.Templates(ctx)
+	all, err := ms.templates.Recent(ctx)
 	if err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("list templates for %s: %w", m, err))
 	}

@@ -45,7 +45,7 @@ func TestTemplates(t *testing.T) {
 	if err != nil || !again.GetSame() || len(again.GetTemplates()) != 0 || again.GetVersion() != first.GetVersion() {
 		t.Errorf("%v, %v", again, err)
 	}
-	if _, err := c.Records.DeleteTemplate(t.Context(), "other0template0id000"); err != nil {
+	if err := c.Templates.DeleteTemplate(t.Context(), "other0template0id000"); err != nil {
 		t.Fatal(err)
 	}
 	less, err := c.Membership.Templates(ctx, &clusterv1.TemplatesRequest{Version: first.GetVersion()})

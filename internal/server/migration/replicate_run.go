@@ -177,7 +177,7 @@ func (mg *Migrator) runReplicas(ctx context.Context) {
 }
 
 func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, error) {
-	templates, err := mg.templates.Records.Templates(ctx)
+	templates, err := mg.templates.Recent(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the templates: %w", err)
 	}

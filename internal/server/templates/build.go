@@ -246,7 +246,7 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 // beginBuild takes a build slot, and reserves the disk of the build's sandbox in the project's quota. A queued build does both later.
 func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err error) {
 	b, _ := t.Build(next.build)
-	queued, err = c.Builds.begin(next.build, t.Project, next.weight())
+	queued, err = c.Builds.begin(next.build, t.Project, t.ID, next.weight())
 	if err != nil || belongsToCluster(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
 		return queued, err
 	}

@@ -178,6 +178,12 @@ func noBuild(id string) error { return errdefs.NotFoundf("build %.80q was not fo
 
 // findBuild returns a build's record and its template, if they are in the request's scope.
 func (bd *builder) findBuild(ctx context.Context, id string) (types.Template, types.Build, error) {
+	if known := bd.Builds.get(id).template; known != "" {
+		t, err := bd.Records.Template(ctx, string(known))
+		if b, ok := t.Build(id); err == nil && ok && types.ScopeOf(ctx).Sees(t.Project) {
+			return t, b, nil
+		}
+	}
 	all, err := bd.Records.Templates(ctx)
 	if err != nil {
 		return types.Template{}, types.Build{}, fmt.Errorf("find build %.80q: %w", id, err)

@@ -48,6 +48,8 @@ type task struct {
 // tracked is the in-memory state of one build. step and serverLog describe the server's preparation, which precedes the node's work.
 type tracked struct {
 	node types.NodeID // empty until the node has started the build
+	// template is empty for a push, and for a build of an earlier process.
+	template types.TemplateID
 	// started means that this process started the build, so project is set.
 	started   bool
 	project   types.Project
@@ -66,7 +68,7 @@ func newBuilds(most int) *Builds {
 
 // begin records that a project starts a build. If it reports true, the caller must enqueue the build. A weight of 0 cannot wait.
 // Errors: ErrConflict if it is running already, ErrExhausted.
-func (b *Builds) begin(id string, of types.Project, weight int) (bool, error) {
+func (b *Builds) begin(id string, of types.Project, template types.TemplateID, weight int) (bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.known[id]; t != nil && t.active {
@@ -77,7 +79,7 @@ func (b *Builds) begin(id string, of types.Project, weight int) (bool, error) {
 		return false, err
 	}
 	t := b.trackedOf(id)
-	t.active, t.started, t.project, t.queued = true, true, of, queued
+	t.active, t.started, t.project, t.template, t.queued = true, true, of, template, queued
 	return queued > 0, nil
 }
 

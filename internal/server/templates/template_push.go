@@ -78,7 +78,7 @@ func (c *Manager) PushTemplate(ctx context.Context, req PushRequest) (types.Temp
 		return none(err)
 	}
 	id := NewBuildID()
-	if _, err := c.Builds.begin(id, types.ScopeOf(ctx).Project(), 0); err != nil {
+	if _, err := c.Builds.begin(id, types.ScopeOf(ctx).Project(), "", 0); err != nil {
 		return none(err)
 	}
 	if err := c.pushFrom(ctx, holder, req, &agentv1.PushRequest{

@@ -7,6 +7,7 @@ package templates
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -33,6 +34,7 @@ type templates struct {
 	Records TemplateRecords
 	metered *meteredRecords // the same value as Records
 	cache   *cache
+	recent  atomic.Pointer[listing]
 	unfreed unfreed
 }
 
