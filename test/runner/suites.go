@@ -131,6 +131,7 @@ func productionSuites() []suite {
 			name: "kubernetes", tier: tierFull, packages: []string{"test/kubernetes"}, tests: []string{"TestKubernetes"}, weight: 2 * emulationWeight,
 			timeout: 40 * time.Minute, prepare: []string{"kubernetes-tools"},
 		},
+		{name: "image-bucket", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestImagesInBucket"}, weight: 2 * emulationWeight, timeout: 10 * time.Minute},
 		{name: "acme", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestPublicCertificate"}, weight: 2, timeout: 10 * time.Minute},
 	}
 }
