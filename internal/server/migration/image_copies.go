@@ -36,7 +36,7 @@ func (p *copyPlan) imageSync() {
 // syncImages lists the bucket's images and deletes the obsolete copies, through a random node that supports that.
 func (mg *Migrator) syncImages(ctx context.Context) error {
 	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
-	for _, i := range rand.Perm(len(nodes)) {
+	for _, i := range rand.Perm(len(nodes)) { //nolint:gosec // the order only avoids a faulty node
 		if !nodes[i].Ready {
 			continue
 		}
