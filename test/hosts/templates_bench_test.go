@@ -99,7 +99,7 @@ func timeEach(b *testing.B, names []string, concurrency int, do func(name string
 	return took
 }
 
-// usedMiB returns the used space of the node's file system.
+// usedMiB returns the used space of the node's file system. Without a storage image, that includes the host's other files.
 func usedMiB(b *testing.B, d *harness.Daemon) float64 {
 	b.Helper()
 	var st syscall.Statfs_t
