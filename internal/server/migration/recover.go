@@ -19,8 +19,10 @@ import (
 // publishReplicas stores the replica record of a paused sandbox. It first tells the node to resume the sandbox only with a server's
 // permission. Errors: ErrConflict if the sandbox has changed since it was copied.
 func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error {
-	release, ok := mg.cluster.Locks.Try(r.ID)
-	if !ok {
+	wait, stop := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
+	defer stop()
+	release, err := mg.cluster.Locks.Acquire(wait, r.ID)
+	if err != nil {
 		return errdefs.Conflictf("sandbox %s is in use", r.ID)
 	}
 	defer release()
@@ -43,6 +45,7 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 	}
 	old, had := mg.cluster.Records.Replica(r.ID)
 	if had {
+		mergeCopies(&r, &old)
 		err = mg.cluster.Replicas.UpdateReplica(ctx, old, r)
 	} else {
 		err = mg.cluster.Replicas.CreateReplica(ctx, r)
@@ -59,6 +62,14 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 	mg.cluster.Records.SetReplica(r.ID, &r)
 	mg.cluster.Emit(ctx, cluster.Event{Type: "replicated", NodeID: r.Home, SandboxID: r.ID, Message: "its checkpoint was replicated to " + mg.describeReplicas(&r)})
 	return nil
+}
+
+// mergeCopies adds the copies that a concurrent job has recorded for the same pause.
+func mergeCopies(r, recorded *types.Replica) {
+	if recorded.Generation == r.Generation && recorded.Checkpoint == r.Checkpoint {
+		r.Bucket = r.Bucket || recorded.Bucket
+		r.Holders = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Holders, recorded.Holders))))
+	}
 }
 
 // describeReplicas describes where a sandbox's replicas are.

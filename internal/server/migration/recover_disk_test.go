@@ -309,3 +309,16 @@ func TestOldNodeDoesNotWeakenEncryption(t *testing.T) {
 		}
 	})
 }
+
+func TestConcurrentCopiesAreBothRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, other := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits = cluster.Limits{Bucket: true, SnapshotReplicas: 2} }), servertest.NewNode("bbbbbb")
+		servertest.MustPause(t, c, servertest.MustCreate(t, c, servertest.MinuteRequest()).ID)
+		c.Join(t, other)
+		servertest.Run(t, c)
+		servertest.Advance(t, c, time.Second, c.Node, other)
+		if all := records(t, c); len(all) != 1 || !all[0].Bucket || len(all[0].Holders) != 1 {
+			t.Errorf("got the records %+v; want the bucket and a node", all)
+		}
+	})
+}
