@@ -46,7 +46,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 	r := in.record()
 	m := manifestOf(&r, types.CheckpointKind(spec.Kind))
 	m.Pause = r.Checkpoint == id
-	m.Bytes, m.MemoryBytes = saved.Bytes, saved.MemoryBytes
+	m.Bytes, m.MemoryBytes = saved.Bytes+saved.SharedBytes, saved.MemoryBytes
 	return sv.saves.Commit(st, m)
 }
 

@@ -71,7 +71,7 @@ func (sv *saver) extractFiles(ctx context.Context, in *instance) (none checkpoin
 		return none, errors.Join(fmt.Errorf("extract its files: %w", err), st.Discard())
 	}
 	m := manifestOf(&r, types.CheckpointFiles)
-	m.Pause, m.Bytes = true, saved.Bytes
+	m.Pause, m.Bytes = true, saved.Bytes+saved.SharedBytes
 	return sv.saves.Commit(st, m)
 }
 

@@ -27,7 +27,7 @@ type Manifest struct {
 	// ImageDigest is the image that the sandbox ran from. Restoring the checkpoint requires it.
 	ImageDigest string          `json:"image_digest"`
 	Resources   types.Resources `json:"resources"`
-	// Bytes is the disk usage, excluding blocks shared with files other than checkpoints. MemoryBytes is the part that is memory.
+	// Bytes is the disk usage, including reflinked blocks since 0.3. MemoryBytes is the part that is memory.
 	Bytes       int64 `json:"bytes"`
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// Engine is the sandbox's engine. It is empty for gVisor, and in checkpoints from before 0.3.
