@@ -92,6 +92,12 @@ type Versioner interface {
 	CheckpointVersion(dir string) (string, error)
 }
 
+// Sharer is an Engine whose guests map the shared files of checkpoints.
+type Sharer interface {
+	// SharedFiles returns the names of the shared files that a guest may map.
+	SharedFiles(id types.SandboxID) []string
+}
+
 // BootSnapshotter is an Engine whose guests boot slowly, but start quickly from a boot snapshot of an identical guest.
 type BootSnapshotter interface {
 	// SaveBootSnapshot saves a boot snapshot of a guest that was started from its image and has not been used yet. The guest is frozen briefly.
@@ -107,7 +113,9 @@ type SaveSpec struct {
 	Dir string
 	// Stream, if not nil, receives the checkpoint instead of Dir. Only SaveMemory can be streamed. The data is valid only if Save succeeds.
 	Stream io.Writer
-	Kind   SaveKind
+	// Omit names shared files that the receiver of Stream has. The stream then omits the memory that the guest maps from them.
+	Omit []string
+	Kind SaveKind
 	// Hold leaves the guest frozen after a successful save, so that it does no work that the checkpoint lacks.
 	Hold bool
 	// Incremental lets a memory checkpoint in Dir have shared files. Releases before 0.3 can then neither load it nor save the guest again.
@@ -192,6 +200,8 @@ type Spec struct {
 	// Stream replaces Checkpoint with the output of a streamed Save. The guest is loaded as the data arrives. The reader must return io.EOF
 	// only if that Save succeeded. Any other error fails Start.
 	Stream io.Reader
+	// StreamShared has the path of each shared file that Stream may omit, by name.
+	StreamShared map[string]string
 	// StreamVersion is the GuestVersion of the guest in Stream; empty means the engine's own.
 	StreamVersion string
 	// Hold leaves a guest from a Stream frozen until Thaw. It is loaded but has not run.

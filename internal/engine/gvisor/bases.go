@@ -88,6 +88,9 @@ func (e *Engine) offer(ctx context.Context, g *guest, call, dir string, o *mappe
 
 // offerBases precedes the restore of a memory checkpoint.
 func (s *startOp) offerBases(ctx context.Context) error {
+	if s.receiver != nil {
+		return s.offerStreamBases(ctx)
+	}
 	if s.from.Format != formatBases {
 		return nil
 	}
@@ -111,10 +114,11 @@ func (e *Engine) mappedBytes(ctx context.Context, g *guest) (n int64) {
 	return min(max(n, 0), g.rec.MemoryBytes)
 }
 
-// prepareMemory starts the writer of a memory checkpoint with bases. For any other, it makes the guest stop using its bases.
+// prepareMemory starts the writer of a memory checkpoint with bases. For any other, it makes the guest stop using its bases, unless
+// keepBases follows.
 func (s *saveOp) prepareMemory(ctx context.Context) error {
 	incremental := s.spec.Incremental && s.spec.Stream == nil
-	if s.spec.Kind != engine.SaveMemory || !incremental && len(s.g.baseLinks()) == 0 {
+	if s.spec.Kind != engine.SaveMemory || !incremental && len(s.g.baseLinks()) == 0 || s.spec.Stream != nil && len(s.keptBases()) > 0 {
 		return nil
 	}
 	var d mapped.Description

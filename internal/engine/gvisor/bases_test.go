@@ -48,7 +48,7 @@ func (l *pageLab) start(s engine.Spec) *pageGuest {
 	l.links++
 	s.ID, s.NetNS = types.NewSandboxID("testno"), w.path
 	l.check(l.e.Start(testContext(l.t), s))
-	s.Stream, s.Checkpoint, s.CopyMemory = nil, "", false
+	s.Stream, s.Checkpoint, s.CopyMemory, s.Hold = nil, "", false, false
 	return &pageGuest{l, s, w}
 }
 
@@ -97,6 +97,21 @@ func (g *pageGuest) clone(dir string) *pageGuest {
 	s := g.spec
 	s.Checkpoint = dir
 	return g.start(s)
+}
+
+// move streams the guest to a receiver that has some bases of a checkpoint. It returns the new guest and the size of the stream.
+func (g *pageGuest) move(dir string, names []string) (moved *pageGuest, size int) {
+	g.t.Helper()
+	s, stream := g.spec, new(bytes.Buffer)
+	_, err := g.e.Save(testContext(g.t), s.ID, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream, Omit: names})
+	g.check(err)
+	s.Stream, s.StreamShared, s.Hold, size = stream, map[string]string{}, true, stream.Len()
+	for _, name := range names {
+		s.StreamShared[name] = filepath.Join(dir, name)
+	}
+	moved = g.start(s)
+	g.check(g.e.Thaw(testContext(g.t), moved.spec.ID))
+	return moved, size
 }
 
 func (g *pageGuest) stop() { g.t.Helper(); g.check(g.e.Stop(testContext(g.t), g.spec.ID)) }
@@ -158,12 +173,16 @@ func TestGenerationsMatchAnUnsavedGuest(t *testing.T) {
 			t.Fatalf("save %d has %d bases", kind, n)
 		}
 		l.check(l.e.Thaw(testContext(t), g.spec.ID))
-		switch s, stream := g.spec, new(bytes.Buffer); {
+		switch s := g.spec; {
 		case kind == 1:
-			_, err := l.e.Save(testContext(t), g.spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream})
-			l.check(err)
-			s.Stream = stream
-			g = l.start(s)
+			g, _ = g.move(dir, nil)
+		case kind%4 == 3:
+			change = fmt.Sprint("pages change ", rng.Uint32())
+			model.want(change, "ok")
+			g.want(change, "ok")
+			names := l.e.SharedFiles(g.spec.ID)
+			g, _ = g.move(dir, names[:1+rng.IntN(len(names))])
+			want = model.ask("pages sum")
 		case kind%2 == 0:
 			s.Checkpoint, s.CopyMemory = dir, kind == 2
 			g = l.start(s)
@@ -217,6 +236,35 @@ func TestClonesShareMemory(t *testing.T) {
 		if basesIn(first)[name] > 0 {
 			t.Errorf("a checkpoint retains %s, which its guest has overwritten", name)
 		}
+	}
+}
+
+func TestStreamOmitsSharedMemory(t *testing.T) {
+	const size = 96 << 20
+	source := newPageLab(t, newTestEnv(t)).boot(160, "pages map 96")
+	first := source.snapshot()
+	names := source.e.SharedFiles(source.spec.ID)
+	source.want("pages change 1", "ok")
+	source.snapshot() // the receiver lacks this base
+	source.want("pages change 2", "ok")
+	want := source.ask("pages sum")
+	moved, sent := source.move(first, names)
+	source.check(os.RemoveAll(first))
+	if st := moved.stats(); sent > size/2 || st.MappedBytes < size/2 {
+		t.Errorf("the stream has %d bytes, and the new guest maps %d of %d", sent, st.MappedBytes, size)
+	}
+	for _, g := range []*pageGuest{moved, source} { // a move can be canceled
+		g.want("pages sum", want)
+		g.clone(g.snapshot()).want("pages sum", want)
+	}
+
+	s, stream := source.spec, new(bytes.Buffer)
+	_, err := source.e.Save(testContext(t), s.ID, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream, Omit: source.e.SharedFiles(s.ID)})
+	source.check(err)
+	source.stop()
+	s.Stream = stream
+	if err := source.e.Start(testContext(t), s); !errors.Is(err, errdefs.ErrInvalid) {
+		t.Errorf("start without the omitted bases: got %v, want ErrInvalid", err)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
@@ -51,6 +52,8 @@ type manifest struct {
 	Holder  lockHolder `json:"lock_holder,omitzero"`
 	// OpenFiles are the files in shared directories that the guest was using.
 	OpenFiles []mounts.OpenFile `json:"open_files,omitempty"`
+	// Omitted locates the memory that a stream omits.
+	Omitted bases.Table `json:"omitted,omitzero"`
 	// Files lists the other files of the checkpoint.
 	Files map[string]savedFile `json:"files"`
 }

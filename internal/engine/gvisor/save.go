@@ -61,7 +61,7 @@ type saveOp struct {
 	openFiles []mounts.OpenFile
 	savedAt   time.Time
 	holder    lockHolder
-	// writer stores the memory that the sentry has omitted, and table locates it. writer is nil if gVisor writes all memory.
+	// writer stores the memory that the sentry has omitted, and table locates it. writer is nil if there is nothing to store.
 	writer  *bases.Writer
 	omitted mapped.Saved
 	table   bases.Table
@@ -294,6 +294,9 @@ func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 	s.e.suspendDirCache(ctx, s.g, true)
 	if s.writer != nil {
 		return s.e.callWith(ctx, s.g, mapped.CallSave, opts, &s.omitted)
+	}
+	if len(s.table.Bases) > 0 {
+		return s.saveOwn(ctx, opts)
 	}
 	return s.e.callWith(ctx, s.g, runscboot.ContMgrCheckpoint, opts, nil)
 }

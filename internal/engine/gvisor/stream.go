@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -86,6 +87,9 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 		if err := s.e.freeze(ctx, s.g); err != nil {
 			return engine.Saved{}, err
 		}
+	}
+	if err := s.keepBases(ctx); err != nil {
+		return engine.Saved{}, err
 	}
 	files, err := newHeadFiles()
 	if err != nil {
@@ -153,7 +157,7 @@ func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err er
 	m := manifest{
 		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
 		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.g.diskBytes(), Mounts: s.mounts,
-		Files: map[string]savedFile{checkpointfiles.PagesFileName: {}},
+		Files: map[string]savedFile{checkpointfiles.PagesFileName: {}}, Omitted: s.table,
 	}
 	for name, f := range files {
 		info, err := f.Stat()
@@ -182,10 +186,11 @@ func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err er
 type streamReceiver struct {
 	from io.Reader
 	// files are for the file server, and include the read end of the pages' pipe. take transfers their ownership.
-	files map[string]*os.File
-	pages *os.File
-	sizes map[string]savedFile // from the manifest
-	kvm   bool                 // from the manifest
+	files   map[string]*os.File
+	pages   *os.File
+	sizes   map[string]savedFile // from the manifest
+	kvm     bool                 // from the manifest
+	omitted bases.Table          // from the manifest
 }
 
 // receiveHead reads the manifest and the files that precede the pages. version is that of the sentry that will load them.
@@ -220,7 +225,7 @@ func (in *streamReceiver) receiveHead(spec *engine.Spec, version string, allowKV
 	if err != nil {
 		return fmt.Errorf("stream: %w", err)
 	}
-	in.sizes, in.kvm = m.Files, m.KVM
+	in.sizes, in.kvm, in.omitted = m.Files, m.KVM, m.Omitted
 	for _, name := range streamedFiles() {
 		size := m.Files[name].Bytes
 		if size > maxStreamed {

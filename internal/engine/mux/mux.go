@@ -22,6 +22,7 @@ type Main interface {
 	engine.Chowner
 	engine.Extractor
 	engine.Versioner
+	engine.Sharer
 }
 
 // Engines dispatches calls to several engines. Optional features such as prestarts use the main engine.

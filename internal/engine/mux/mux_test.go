@@ -19,6 +19,7 @@ type first struct {
 	engine.Chowner
 	engine.Extractor
 	engine.Versioner
+	engine.Sharer
 }
 
 // plain implements no optional interface.

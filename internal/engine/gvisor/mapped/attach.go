@@ -42,9 +42,14 @@ func (m *Memory) switchTo(next *baseSet, extents []bases.Extent) ([]bases.Extent
 	return m.attach(bases.Union(extents[:n])), nil
 }
 
-// replaceSet closes the current bases. It removes all host mappings, which page faults then create again. Preconditions: detach was called.
-func (m *Memory) replaceSet(next *baseSet) {
+// unmapAll removes all host mappings, which page faults then create again.
+func (m *Memory) unmapAll() {
 	m.eachSpace(func(s space) { unmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.PageSize - 1)}) })
+}
+
+// replaceSet closes the current bases. Preconditions: detach was called.
+func (m *Memory) replaceSet(next *baseSet) {
+	m.unmapAll()
 	m.set.close()
 	m.set = next
 }

@@ -3,6 +3,7 @@ package mapped
 import (
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -20,6 +21,8 @@ const (
 	CallDescribe    = "Memory.Describe"
 	CallMappedBytes = "Memory.MappedBytes"
 	CallSave        = "Memory.Save"
+	CallKeep        = "Memory.Keep"
+	CallSaveOwn     = "Memory.SaveOwn"
 	CallAdopt       = "Memory.Adopt"
 	CallExpire      = "Memory.Expire"
 	CallUnshare     = "Memory.Unshare"
@@ -32,6 +35,8 @@ type Offer struct {
 
 	// Copy makes a restore copy the pages, and close the bases before the guest runs.
 	Copy bool
+	// Partial means that gVisor's checkpoint has all private memory outside the table, as after SaveOwn.
+	Partial bool
 	// Token is that of the Saved from which the table was built. Only Adopt needs it.
 	Token int64
 }
@@ -74,8 +79,11 @@ func Begin(k *kernel.Kernel, c Checkpointer, r *Restore) (*Memory, error) {
 	if r.set == nil {
 		return m, nil
 	}
-	_, private := m.detach()
-	accountsOf(m.own).restore(private)
+	_, omitted := m.detach()
+	if r.offer.Partial {
+		omitted = r.offer.Extents
+	}
+	accountsOf(m.own).restore(omitted)
 	if r.set.own = m.own; r.offer.Copy {
 		defer r.set.close()
 		return m, r.set.load(r.offer.Extents)
@@ -130,6 +138,37 @@ func (m *Memory) Save(opts *control.SaveOpts, out *Saved) error {
 		})
 	}
 	out.Token = m.token.Add(1)
+	return m.gvisor.Checkpoint(opts, nil)
+}
+
+// Keep copies the pages of all bases but the named ones into the sentry's memory file. It returns the table of the pages that stay mapped.
+func (m *Memory) Keep(names *[]string, t *bases.Table) error {
+	defer m.pause()()
+	shared, _ := m.detach()
+	var kept, copied []bases.Extent
+	for _, e := range shared {
+		if i := slices.Index(*names, m.set.names[e.Base]); i >= 0 {
+			kept, t.Extents = append(kept, e), append(t.Extents, bases.Extent{Span: e.Span, Base: i})
+		} else {
+			copied = append(copied, e)
+		}
+	}
+	err := m.set.load(copied)
+	if t.Bases = *names; err != nil {
+		kept = shared
+	}
+	m.unmapAll()
+	m.attach(kept)
+	return err
+}
+
+// SaveOwn writes gVisor's checkpoint without the pages in bases, and returns their size. The caller must keep the guest frozen from Keep on.
+func (m *Memory) SaveOwn(opts *control.SaveOpts, omitted *int64) error {
+	defer m.pause()()
+	shared, _ := m.detach()
+	defer m.attach(shared)
+	defer accountsOf(m.own).hide(shared)()
+	*omitted = bases.Bytes(shared)
 	return m.gvisor.Checkpoint(opts, nil)
 }
 
