@@ -95,7 +95,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	}
 	a.artifacts = &artifacts{registry: rg, garbage: map[string]*garbage{}, evicting: map[string]bool{}}
 	a.artifacts.transfers = transfer.New(transfer.Config{
-		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, Bucket: d.Bucket, Holds: &a.artifacts.held,
+		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, Bucket: d.Bucket, Holds: &a.artifacts.held, Incremental: a.guests.incremental.Load,
 		Needed: a.artifacts.recordImage, Retains: a.retainsImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
 	})
 	parker, _ := d.Engine.(engine.Prestarter) // not every engine can prestart processes

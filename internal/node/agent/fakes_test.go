@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -236,6 +237,7 @@ type fakeServer struct {
 	refuse        error
 	cordoned      bool
 	decides       time.Duration
+	format        atomic.Int64 // of checkpoints
 }
 
 func (s *fakeServer) Register(_ context.Context, r *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
@@ -285,7 +287,7 @@ func (s *fakeServer) Report(_ context.Context, r *nodev1.ReportRequest) (*nodev1
 			return nil, err
 		}
 	}
-	return &nodev1.ReportResponse{AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides)}, nil
+	return &nodev1.ReportResponse{AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides), CheckpointFormat: s.format.Load()}, nil
 }
 
 // decide makes the server claim timeout enforcement for the given time after each report. 0 disables that.

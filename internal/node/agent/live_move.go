@@ -27,7 +27,7 @@ func isLiveMove(r *journal.Record) bool {
 // Artifacts serves images, checkpoints and migrating guests to other nodes, and volume files to servers.
 func (a *Agent) Artifacts() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", a.artifacts.transfers.Handler(a.mover.sendGuest))
+	mux.Handle("/", a.artifacts.transfers.Handler(a.mover.sendGuest, a.mover.sharedFiles))
 	mux.Handle("/volumes/", a.Content(func(ctx context.Context) bool {
 		if a.mover.memberOf == nil {
 			return false
@@ -49,25 +49,45 @@ func (mv *mover) sendGuest(w http.ResponseWriter, r *http.Request, generation in
 		return err
 	}
 	defer mv.release(in)
-	if rec := in.record(); !isLiveMove(&rec) || rec.Received || rec.Generation != generation {
-		return errdefs.Conflictf("sandbox %s is %s with generation %d: only a sandbox that departed with generation %d can be sent",
-			in.id, rec.State, rec.Generation, generation)
+	if err := mv.checkFetch(r.Context(), in, generation); err != nil {
+		return err
 	}
 	ctx, done := in.interruptible(r.Context())
 	defer done()
-	if rec := in.record(); !mv.isTarget(r.Context(), rec.Targets) {
-		return errdefs.Deniedf("sandbox %s is moving to a different node", in.id)
-	}
 	if err := transfer.BeginGuest(w, in.record().Resources); err != nil {
 		return err
 	}
-	saved, err := mv.guests.engine.Save(ctx, in.id, engine.SaveSpec{Kind: engine.SaveMemory, Stream: w, Hold: true})
+	saved, err := mv.guests.engine.Save(ctx, in.id, engine.SaveSpec{Kind: engine.SaveMemory, Stream: w, Omit: r.URL.Query()["has"], Hold: true})
 	mv.metrics.saved("send", err, startedAt)
 	if err != nil {
 		return fmt.Errorf("send sandbox %s: %w", in.id, err)
 	}
 	mv.log.InfoContext(ctx, "sandbox sent", slog.String("op", "depart"), slog.String("sandbox_id", string(in.id)),
 		slog.Int64("bytes", saved.Bytes), slog.Duration("after", time.Since(startedAt)))
+	return nil
+}
+
+// sharedFiles returns the shared files that the guest of a departed sandbox maps.
+func (mv *mover) sharedFiles(r *http.Request, generation int64) ([]string, error) {
+	in, err := mv.visible(r.PathValue("id"))
+	if err == nil {
+		err = mv.checkFetch(r.Context(), in, generation)
+	}
+	if e, ok := mv.guests.engine.(engine.Sharer); ok && err == nil {
+		return e.SharedFiles(in.id), nil
+	}
+	return nil, err
+}
+
+// checkFetch returns an error unless the sandbox has departed with the generation, and the caller is its target.
+func (mv *mover) checkFetch(ctx context.Context, in *instance, generation int64) error {
+	switch rec := in.record(); {
+	case !isLiveMove(&rec) || rec.Received || rec.Generation != generation:
+		return errdefs.Conflictf("sandbox %s is %s with generation %d: only a sandbox that departed with generation %d can be sent",
+			in.id, rec.State, rec.Generation, generation)
+	case !mv.isTarget(ctx, rec.Targets):
+		return errdefs.Deniedf("sandbox %s is moving to a different node", in.id)
+	}
 	return nil
 }
 
@@ -91,16 +111,15 @@ func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, pe
 		return 0, err
 	}
 	defer mv.guests.limiter.release()
-	body, err := mv.artifacts.transfers.Guest(ctx, in.id, in.record().Resources, departed, peers)
+	stream, err := mv.artifacts.transfers.Guest(ctx, in.id, in.record().Resources, departed, peers)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = body.Close() }() // the engine has read what it needs
-	counted := &transfer.Counter{Reader: body}
+	defer stream.Close()
 	in.nextIncarnation()
 	r := in.record()
-	err = mv.guests.launch(ctx, in, engine.Spec{Stream: counted, StreamVersion: r.GVisor(), Hold: true})
-	return counted.Bytes, err
+	err = mv.guests.launch(ctx, in, engine.Spec{Stream: stream, StreamShared: stream.Shared, StreamVersion: r.GVisor(), Hold: true})
+	return stream.Bytes, err
 }
 
 // thawMoved thaws a frozen guest.

@@ -74,19 +74,15 @@ func (h *Held) SendFrom(ctx context.Context, w io.Writer, name string, from int6
 // Send writes the frames of one file for Import.Receive, starting at an offset that Import.Next returned. It also reads the data before the
 // offset, for the checksum. Errors: ErrNotFound, and ErrInvalid for a bad offset.
 func (h *Held) Send(ctx context.Context, w io.Writer, name string, from int64) error {
-	size, ok := h.Manifest.Files[name]
-	if !ok {
-		return errdefs.NotFoundf("checkpoint %s has no file %.80q", h.Manifest.ID, name)
-	}
-	if from < 0 || from > size || from%chunkBytes != 0 {
-		return errdefs.Invalidf("file %s of checkpoint %s at offset %d: expected a multiple of %d up to %d", name, h.Manifest.ID, from, chunkBytes, size)
-	}
-	f, err := os.Open(filepath.Join(h.Dir, name)) //nolint:gosec // a name of the manifest
+	f, err := h.Open(name)
 	if err != nil {
-		return fmt.Errorf("send checkpoint %s: %w", h.Manifest.ID, err)
+		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
-	if err := sendFile(ctx, w, f, size, from); err != nil {
+	defer f.Close()
+	if from < 0 || from > f.size || from%segmentBytes != 0 {
+		return errdefs.Invalidf("file %s of checkpoint %s at offset %d: expected a multiple of %d up to %d", name, h.Manifest.ID, from, segmentBytes, f.size)
+	}
+	if err := sendFile(ctx, w, f.f, f.size, from); err != nil {
 		return fmt.Errorf("send %s of checkpoint %s: %w", name, h.Manifest.ID, err)
 	}
 	return nil

@@ -19,11 +19,11 @@ import (
 )
 
 // A file is transferred as one frame per extent: the offset (8 bytes, big endian), the length (4 bytes) and the data. An extent is a run of
-// nonzero blocks that does not cross a chunk boundary. The frames therefore depend only on the file's contents, not on how its file system
-// handles holes, and a receiver can compute the frame bytes of the chunks that it has. The last frame has the file's size as its offset and
+// nonzero blocks that does not cross a segment boundary. The frames therefore depend only on the file's contents, not on how its file system
+// handles holes, and a receiver can compute the frame bytes of the segments that it has. The last frame has the file's size as its offset and
 // length 0. It is followed by the CRC-32C of all earlier frames. The checksum detects corruption; TLS protects against tampering.
 const (
-	chunkBytes = 1 << 20
+	segmentBytes = 1 << 20
 	blockBytes = 4096
 	frameBytes = 12
 	// flushBytes is how much is received before writeback is started.
@@ -41,7 +41,7 @@ var zeros [blockBytes]byte
 // frames calls do for each frame of the first size bytes of a file. The frame includes its header and is valid until do returns.
 func frames(ctx context.Context, f *os.File, size int64, do func(off int64, frame []byte) error) error {
 	// An extent's header overwrites the zeros before it. The buffer has extra space for the first header.
-	buf := make([]byte, frameBytes+chunkBytes)
+	buf := make([]byte, frameBytes+segmentBytes)
 	for at := int64(0); at < size; {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -50,8 +50,8 @@ func frames(ctx context.Context, f *os.File, size int64, do func(off int64, fram
 		if err != nil || data >= size {
 			return err
 		}
-		at = max(at, data-data%chunkBytes)
-		n := int(min(chunkBytes, size-at))
+		at = max(at, data-data%segmentBytes)
+		n := int(min(segmentBytes, size-at))
 		if _, err := f.ReadAt(buf[frameBytes:frameBytes+n], at); err != nil {
 			return err
 		}
@@ -68,28 +68,28 @@ func frames(ctx context.Context, f *os.File, size int64, do func(off int64, fram
 }
 
 // run returns the first run of nonzero blocks at or after an offset. The run is empty if there is none.
-func run(chunk []byte, at int) (from, to int) {
-	for at < len(chunk) && isZero(chunk, at) {
+func run(segment []byte, at int) (from, to int) {
+	for at < len(segment) && isZero(segment, at) {
 		at += blockBytes
 	}
-	from = min(at, len(chunk))
-	for at < len(chunk) && !isZero(chunk, at) {
+	from = min(at, len(segment))
+	for at < len(segment) && !isZero(segment, at) {
 		at += blockBytes
 	}
-	return from, min(at, len(chunk))
+	return from, min(at, len(segment))
 }
 
-func isZero(chunk []byte, at int) bool {
-	block := chunk[at:min(at+blockBytes, len(chunk))]
+func isZero(segment []byte, at int) bool {
+	block := segment[at:min(at+blockBytes, len(segment))]
 	return bytes.Equal(block, zeros[:len(block)])
 }
 
 func putHeader(frame []byte, off int64, n int) {
 	binary.BigEndian.PutUint64(frame, uint64(off))   //nolint:gosec // an offset in a file
-	binary.BigEndian.PutUint32(frame[8:], uint32(n)) //nolint:gosec // at most a chunk
+	binary.BigEndian.PutUint32(frame[8:], uint32(n)) //nolint:gosec // at most a segment
 }
 
-// sendFile writes the frames of a file, starting at the chunk boundary from. The checksum also covers the skipped frames.
+// sendFile writes the frames of a file, starting at the segment boundary from. The checksum also covers the skipped frames.
 func sendFile(ctx context.Context, w io.Writer, f *os.File, size, from int64) error {
 	sum := newSum()
 	err := frames(ctx, f, size, func(off int64, frame []byte) error {
@@ -161,7 +161,7 @@ func (v *receiver) read(ctx context.Context, r io.Reader, full chan<- receivedFr
 		}
 		buf := <-free
 		if buf == nil {
-			buf = make([]byte, frameBytes+chunkBytes)
+			buf = make([]byte, frameBytes+segmentBytes)
 		}
 		if _, err := io.ReadFull(r, buf[:frameBytes]); err != nil {
 			return nil, unexpected(err)
@@ -221,7 +221,7 @@ func (v *receiver) header(b []byte) (off int64, n int, err error) {
 	switch {
 	case l == 0 && o == size:
 		return v.size, 0, nil
-	case l == 0 || o < next || o%blockBytes != 0 || o >= size || uint64(l) > size-o || uint64(l) > chunkBytes-o%chunkBytes:
+	case l == 0 || o < next || o%blockBytes != 0 || o >= size || uint64(l) > size-o || uint64(l) > segmentBytes-o%segmentBytes:
 		return 0, 0, errdefs.Invalidf("invalid extent of %d bytes at offset %d, after %d of %d bytes", l, o, v.next, v.size)
 	}
 	return int64(o), int(l), nil //nolint:gosec // at most size

@@ -182,7 +182,7 @@ func (im *Import) has(name string) bool {
 	return err == nil && info.Mode().IsRegular() && info.Size() == im.head.Manifest.Files[name]
 }
 
-// openPart opens an incomplete file and checksums its data. It discards data after the last complete chunk.
+// openPart opens an incomplete file and checksums its data. It discards data after the last complete segment.
 func (im *Import) openPart(ctx context.Context, name string) (*part, error) {
 	f, err := os.OpenFile(filepath.Join(im.path(), partDir, name), os.O_RDWR|os.O_CREATE, fileMode) //nolint:gosec // a plain name
 	if err != nil {
@@ -192,7 +192,7 @@ func (im *Import) openPart(ctx context.Context, name string) (*part, error) {
 	info, err := f.Stat()
 	if err == nil {
 		p.pos.Offset = min(info.Size(), p.size)
-		p.pos.Offset -= p.pos.Offset % chunkBytes
+		p.pos.Offset -= p.pos.Offset % segmentBytes
 		err = f.Truncate(p.pos.Offset)
 	}
 	if err == nil {

@@ -223,7 +223,7 @@ func TestImportResumes(t *testing.T) {
 		breaks++
 		im.Close()
 	}
-	if most := len(export(t, from, "one", Position{})) + breaks*(chunkBytes+blockBytes); breaks < 3 || sent > most {
+	if most := len(export(t, from, "one", Position{})) + breaks*(segmentBytes+blockBytes); breaks < 3 || sent > most {
 		t.Errorf("%d bytes sent in %d parts: want at most %d", sent, breaks, most)
 	}
 }
@@ -320,7 +320,7 @@ func TestSend(t *testing.T) {
 		want error
 	}{
 		"unknown":  {"../manifest.json", 0, errdefs.ErrNotFound},
-		"negative": {"d-pages", -chunkBytes, errdefs.ErrInvalid},
+		"negative": {"d-pages", -segmentBytes, errdefs.ErrInvalid},
 		"odd":      {"d-pages", 4096, errdefs.ErrInvalid},
 		"behind":   {"d-pages", 8 << 20, errdefs.ErrInvalid},
 	} {

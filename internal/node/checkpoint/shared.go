@@ -48,3 +48,16 @@ func (im *Import) linkShared(wanted *Manifest) (bytes int64) {
 	}
 	return bytes
 }
+
+// HoldShared pins a checkpoint that has a shared file. It returns nil if there is none.
+func (s *Store) HoldShared(name string) *Held {
+	for _, m := range s.List() {
+		if _, ok := m.SharedBytes[name]; !ok {
+			continue
+		}
+		if h, err := s.Hold(m.ID); err == nil {
+			return h
+		}
+	}
+	return nil
+}

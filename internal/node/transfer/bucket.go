@@ -45,10 +45,16 @@ func (b *bucketOrigin) String() string { return "the bucket" }
 
 // document reads a small metadata file of a checkpoint or an image.
 func (b *bucketOrigin) document(ctx context.Context, of, name string, limit int) ([]byte, error) {
-	body, err := b.store.Get(ctx, name, 0, b.keys[of])
+	return b.read(ctx, name, b.keys[of], limit)
+}
+
+// read returns a whole object.
+func (b *bucketOrigin) read(ctx context.Context, name string, key []byte, limit int) ([]byte, error) {
+	body, err := b.store.Get(ctx, name, 0, key)
 	if err != nil {
 		return nil, err
 	}
+	body = newStallReader(ctx, b, body)
 	raw, err := io.ReadAll(io.LimitReader(body, int64(limit)+1))
 	if err := errors.Join(err, body.Close()); err != nil {
 		return nil, errdefs.Unavailablef("read %s: %v", name, err)
@@ -180,7 +186,11 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		return moved, err
 	}
 	for _, name := range slices.DeleteFunc(held.Manifest.Names(), engine.IsShared) {
-		n, err := b.putFile(ctx, held, name)
+		put := b.putFile
+		if held.Manifest.IsChunked(name) && t.cfg.Incremental() {
+			put = b.putChunked
+		}
+		n, err := put(ctx, held, name)
 		moved += n
 		if err != nil {
 			return moved, err
@@ -270,7 +280,7 @@ func (t *Transfers) Unstore(ctx context.Context, id string) error {
 	if err := errors.Join(t.unuseAll(ctx, id, bucketShared, bucketFrames), t.unuseAll(ctx, id, "images/", bucketRecord, bucketRootfs, bucketIndex)); err != nil {
 		return err
 	}
-	return t.unstoreSentries(ctx)
+	return errors.Join(t.unstoreChunks(ctx, id), t.unstoreSentries(ctx))
 }
 
 // unuseAll drops a checkpoint's references below a prefix.

@@ -24,15 +24,21 @@ func (b *bucketOrigin) object(m *checkpoint.Manifest, file string) (name string,
 	if !engine.IsShared(file) {
 		return bucketSave(m.ID, "files/"+file), b.keys[m.ID]
 	}
+	name, key = b.derive(m, file)
+	return bucketShared + name + "/" + bucketFrames, key
+}
+
+// derive returns an object's name and key for a secret that identifies its content.
+func (b *bucketOrigin) derive(m *checkpoint.Manifest, secret string) (name string, key []byte) {
 	derive := func(purpose string) []byte {
 		mac := hmac.New(sha256.New, b.keys[m.ImageDigest])
-		mac.Write([]byte(purpose + " " + file))
+		mac.Write([]byte(purpose + " " + secret))
 		return mac.Sum(nil)
 	}
 	if len(b.keys[m.ImageDigest]) > 0 {
 		key = derive("key")
 	}
-	return bucketShared + hex.EncodeToString(derive("name")) + "/" + bucketFrames, key
+	return hex.EncodeToString(derive("name")), key
 }
 
 // putShared references a checkpoint's shared files, and writes those that the bucket lacks.

@@ -51,6 +51,10 @@ type origin interface {
 	openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error)
 	// openCheckpoint returns a checkpoint's header, and the frames of its files from a position on.
 	openCheckpoint(ctx context.Context, id string, at checkpoint.Position) (*checkpoint.Head, io.ReadCloser, error)
+	// openChunkIndex returns the index of a checkpoint's file.
+	openChunkIndex(ctx context.Context, m *checkpoint.Manifest, name string) (io.ReadCloser, error)
+	// openChunks returns some chunks of that file, packed and concatenated.
+	openChunks(ctx context.Context, m *checkpoint.Manifest, name string, chunks []checkpoint.Chunk) (io.ReadCloser, error)
 	// readSentry passes the sentry with a key to add.
 	readSentry(ctx context.Context, key string, add func(io.Reader) error) error
 }

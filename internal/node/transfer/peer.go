@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
@@ -22,8 +21,8 @@ import (
 // dialTimeout limits connecting to a peer.
 const dialTimeout = 10 * time.Second
 
-// maxGuestHead limits the header of a guest stream, which is empty.
-const maxGuestHead = 1 << 10
+// maxSmallHead limits a header that is empty or has a few names.
+const maxSmallHead = 1 << 10
 
 // peer is another node as a source of artifacts.
 type peer struct {
@@ -76,21 +75,6 @@ func (p *peer) openCheckpoint(ctx context.Context, id string, at checkpoint.Posi
 		return nil, nil, err
 	}
 	return head, body, nil
-}
-
-// Guest returns the stream of a guest that leaves a node with a generation. The stream is silent while the sender encodes the
-// guest's state, which takes longer with a larger guest.
-func (t *Transfers) Guest(ctx context.Context, id types.SandboxID, size types.Resources, generation int64, from []Peer) (io.ReadCloser, error) {
-	if t.cfg.Peers == nil || len(from) == 0 {
-		return nil, errdefs.NotFoundf("no source was given for the guest of sandbox %s", id)
-	}
-	p := &peer{peers: t.cfg.Peers, Peer: from[0]} // only the source node has it
-	_, body, err := p.get(ctx, "/guests/"+string(id), url.Values{"generation": {strconv.FormatInt(generation, 10)}}, maxGuestHead)
-	if err != nil {
-		return nil, fmt.Errorf("get the guest from %s: %w", p, err)
-	}
-	body.timeout = size.SaveTimeout(stallTimeout)
-	return body, nil
 }
 
 // get requests an artifact, and returns its header and the rest of the response. The request fails if the peer stalls.

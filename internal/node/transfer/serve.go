@@ -21,7 +21,8 @@ import (
 // An artifact is fetched with one GET: /images/DIGEST?from=OFFSET or /checkpoints/ID?file=NAME&from=OFFSET. The response body is a header,
 // prefixed with its length (4 bytes, big endian), and then the data from that position on: the rest of the image, or the frames that
 // package checkpoint describes. A body that stops before the last byte of the last file was interrupted. A departing guest is fetched with
-// GET /guests/ID?generation=NUMBER, in one piece and without resumption.
+// GET /guests/ID?generation=NUMBER, in one piece and without resumption. The header of GET /guests/ID/shared?generation=NUMBER lists the
+// shared files that the guest maps. The stream omits those that the receiver names as has=NAME.
 //
 // GET /images/DIGEST/index responds with the same header and the image's index. POST /images/DIGEST/ranges takes a list of offsets and
 // lengths (8 bytes each, big endian), and responds with the header and those ranges. Nodes before 0.3 respond to both with status 404.
@@ -47,8 +48,10 @@ var statuses = []struct {
 }
 
 // Handler serves this node's images and checkpoints to other nodes that know their names, which they get from the server. guest streams the
-// guest of the departing sandbox {id} with the given generation, after calling BeginGuest.
-func (t *Transfers) Handler(guest func(w http.ResponseWriter, r *http.Request, generation int64) error) http.Handler {
+// guest of the departing sandbox {id} with the given generation, after calling BeginGuest. shared returns its shared files.
+func (t *Transfers) Handler(
+	guest func(w http.ResponseWriter, r *http.Request, generation int64) error, shared func(r *http.Request, generation int64) ([]string, error),
+) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(pattern string, send func(w http.ResponseWriter, r *http.Request) error) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -70,10 +73,19 @@ func (t *Transfers) Handler(guest func(w http.ResponseWriter, r *http.Request, g
 	handle("GET /images/{digest}/index", t.sendIndex)
 	handle("GET /images/{digest}/retained", t.sendRetained)
 	handle("POST /images/{digest}/ranges", t.sendRanges)
+	handle("GET /checkpoints/{id}/index", t.withFile(sendChunkIndex))
+	handle("POST /checkpoints/{id}/chunks", t.withFile(sendChunks))
 	serve("GET /images/{digest}", "from", t.sendImage)
 	serve("GET /checkpoints/{id}", "from", t.sendCheckpoint)
 	serve("GET /sentries/{key}", "from", t.sendSentry)
 	serve("GET /guests/{id}", "generation", guest)
+	serve("GET /guests/{id}/shared", "generation", func(w http.ResponseWriter, r *http.Request, generation int64) error {
+		names, err := shared(r, generation)
+		if err != nil {
+			return err
+		}
+		return writeHead(w, sharedHead{names})
+	})
 	return mux
 }
 

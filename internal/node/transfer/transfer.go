@@ -37,6 +37,8 @@ type Config struct {
 	Sentries Sentries
 	// SentryOf returns the gVisor version that the engine's files in a directory need; empty for none.
 	SentryOf func(dir string) (string, error)
+	// Incremental reports whether the cluster has checkpoint format 2.
+	Incremental func() bool
 	// Holds pins images while they are needed.
 	Holds holds
 	// Needed records a local image as needed by a template or, if template is empty, by a sandbox or checkpoint.
@@ -61,6 +63,7 @@ type Images interface {
 type Checkpoints interface {
 	Get(id string) (checkpoint.Manifest, error)
 	Hold(id string) (*checkpoint.Held, error)
+	HoldShared(name string) *checkpoint.Held
 	Import(id string) (*checkpoint.Import, error)
 	Sweep(ctx context.Context) error
 }
@@ -185,10 +188,19 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 
 // receiveFrom downloads the rest of a checkpoint from one source. It sends a new request to skip files that the node has.
 func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string) (moved int64, err error) {
-	for mayReset := true; ; mayReset = false {
+	mayReset, unchunked := true, "" // unchunked is the last file that was requested as chunks
+	for {
 		at, more, err := im.Next(ctx)
 		if err != nil || !more {
 			return moved, err
+		}
+		if at.File != unchunked && prefersChunks(o, im, at.File) {
+			n, err := receiveChunks(ctx, o, im, at.File)
+			if moved += n; err != nil && !isNotFound(err) {
+				return moved, err
+			}
+			unchunked = at.File
+			continue
 		}
 		head, body, err := o.openCheckpoint(ctx, id, at)
 		if err != nil {
@@ -196,9 +208,9 @@ func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string
 		}
 		var n int64
 		if err = im.Begin(head); err == nil {
-			n, err = receiveFiles(ctx, im, body, at.File)
+			n, err = receiveFiles(ctx, o, im, body, at.File)
 		} else if mayReset && errors.Is(err, errdefs.ErrConflict) {
-			err = im.Reset()
+			mayReset, unchunked, err = false, "", im.Reset()
 		}
 		_ = body.Close() // read-only
 		if moved += n; err != nil {
@@ -207,13 +219,13 @@ func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string
 	}
 }
 
-// receiveFiles reads a stream that starts at a file, up to the first file that the import does not need.
-func receiveFiles(ctx context.Context, im *checkpoint.Import, body io.Reader, first string) (moved int64, err error) {
+// receiveFiles reads a stream that starts at a file, up to the first file that the import does not need, or needs as chunks.
+func receiveFiles(ctx context.Context, o origin, im *checkpoint.Import, body io.Reader, first string) (moved int64, err error) {
 	for _, name := range im.Head().Manifest.Names() {
 		if name < first {
 			continue
 		}
-		if at, _, err := im.Next(ctx); err != nil || at.File != name {
+		if at, _, err := im.Next(ctx); err != nil || at.File != name || name != first && prefersChunks(o, im, name) {
 			return moved, err
 		}
 		n, err := im.Receive(ctx, body)
