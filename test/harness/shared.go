@@ -115,7 +115,7 @@ func InstallPackages(tb testing.TB, dir string) {
 }
 
 // build compiles the command in dir without cgo and copies it to the path to. The go command skips the link if the binary in
-// bin/tests is current.
+// bin/tests is current. A host without Go has the binaries in $TEST_PROGRAMS.
 func build(tb testing.TB, dir, to string) {
 	tb.Helper()
 	name := filepath.Base(dir)
@@ -123,7 +123,9 @@ func build(tb testing.TB, dir, to string) {
 	built := filepath.Join(Root(), "bin", "tests", "programs", name)
 	cmd := exec.CommandContext(tb.Context(), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", built, "./"+dir) //nolint:gosec // the test's own command
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
+	if prebuilt := os.Getenv("TEST_PROGRAMS"); prebuilt != "" { //nolint:forbidigo // a setting of the tests
+		built = filepath.Join(prebuilt, name)
+	} else if out, err := cmd.CombinedOutput(); err != nil {
 		tb.Fatalf("build %s: %v\n%s", dir, err, out)
 	}
 	if err := command("cp", built, to); err != nil {

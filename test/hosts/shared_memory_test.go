@@ -34,11 +34,12 @@ func mustRun(t *testing.T, m *harness.Machine, args ...string) string {
 	return out
 }
 
-// TestSharedMemory starts sandboxes of two projects from published snapshots, on another node than their source.
+// TestSharedMemory starts sandboxes of two projects from published snapshots, on another node than their source. It then moves the
+// source to that node.
 func TestSharedMemory(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}})
 	api, node := c.Client(), c.Nodes[0]
-	source := pinnedSandbox(t, c, "", c.Server)
+	source := sandboxOn(t, c, c.Server)
 	work(t, c, c.Server, source.ID)
 	mustRun(t, c.Server, "project", "create", "other")
 	mustRun(t, c.Server, "node", "cordon", c.Server.Name)
@@ -70,6 +71,13 @@ func TestSharedMemory(t *testing.T) {
 		all, _ := api.GetSandboxMetrics(ctx, source.ID, since, time.Time{})
 		return len(all) > 0 && all[0].MemoryUsedBytes > workloadMiB<<20
 	})
+
+	files := mappedFiles(c.Server, source.ID)
+	mustRun(t, c.Server, "node", "drain", c.Server.Name)
+	awaitWork(t, c.Server, source.ID)
+	if got, sent := mappedFiles(node, source.ID), loggedBytes(t, "sandbox received", 1, node); !slices.Equal(got, files) || sent >= workloadMiB<<20 {
+		t.Errorf("the move sent %d bytes, and the sandbox maps %q; want it to map %q", sent, got, files)
+	}
 }
 
 // TestUpgradeFinish checks that the last release reads this one's checkpoints until the upgrade is finished.

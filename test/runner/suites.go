@@ -132,6 +132,10 @@ func productionSuites() []suite {
 			timeout: 40 * time.Minute, prepare: []string{"kubernetes-tools"},
 		},
 		{name: "image-bucket", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestImagesInBucket"}, weight: 2 * emulationWeight, timeout: 10 * time.Minute},
+		{
+			name: "cgroup2-cluster", tier: tierFull, packages: []string{"test/hosts/cgroup2"}, tag: "emulated", tests: []string{"TestMatrixOnV2", "TestChaosOnV2"},
+			weight: emulationWeight, timeout: 130 * time.Minute,
+		},
 		{name: "acme", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestPublicCertificate"}, weight: 2, timeout: 10 * time.Minute},
 	}
 }
@@ -204,6 +208,7 @@ func limitSuites() []suite {
 	return []suite{
 		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: 2 * emulationWeight, timeout: 60 * time.Minute},
 		{name: "hoarding", tier: tierFull, packages: []string{"internal/engine/gvisor"}, tests: []string{"TestHoardingOfSmallObjects"}, timeout: 15 * time.Minute},
+		{name: "transfers", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestTransfersSendOnlyChanges"}, weight: 2 * emulationWeight, timeout: 20 * time.Minute},
 		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},
 	}
 }

@@ -1,0 +1,108 @@
+package hosts_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// loggedBytes waits for the nth log line with a message, and returns its field "bytes".
+func loggedBytes(t *testing.T, message string, n int, hosts ...*harness.Machine) int64 {
+	t.Helper()
+	var lines []string
+	harness.Eventually(t, func(context.Context) error {
+		lines = nil
+		for _, m := range hosts {
+			lines = append(lines, m.LogLines(`"msg":"`+message+`"`, 100)...)
+		}
+		if len(lines) != n {
+			return fmt.Errorf("%q was logged %d times, want %d", message, len(lines), n)
+		}
+		return nil
+	})
+	var line struct{ Bytes int64 }
+	if err := json.Unmarshal([]byte(lines[n-1]), &line); err != nil {
+		t.Fatal(err)
+	}
+	t.Log(lines[n-1])
+	return line.Bytes
+}
+
+// TestTransfersSendOnlyChanges pauses a sandbox with 1 GiB of files twice, and then recovers it from each kind of copy.
+func TestTransfersSendOnlyChanges(t *testing.T) {
+	const at, files, changes = "10.99.0.14:9000", 1 << 30, 64 << 20 // the fifth host has the bucket
+	c := harness.NewCluster(t, harness.Shape{Nodes: 3, Programs: []string{workloadDir}, Flags: []string{
+		"--storage", "image", "--storage-size", "4GiB", "--reserved-disk", "64MiB", "--sandbox-disk", "2GiB",
+		"--s3-endpoint", "http://" + at, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret",
+	}})
+	bucket, id := c.ServeBucket(at), sandboxOn(t, c, c.Nodes[0]).ID
+	work(t, c, c.Server, id)
+	exec := func(script string) {
+		t.Helper()
+		mustRun(t, c.Server, "sandbox", "exec", "-u", "root", id, "cd /root; "+script)
+	}
+	exec(fmt.Sprintf("head -c 1000000 /dev/urandom >early; head -c %d /dev/urandom >large; sha256sum large >sums", files))
+	for pause := 1; pause <= 2; pause++ {
+		mustRun(t, c.Server, "sandbox", "pause", id)
+		for _, message := range []string{"checkpoint fetched", "checkpoint stored"} {
+			if n := loggedBytes(t, message, pause, c.Nodes...); pause == 1 && n < files || pause == 2 && n > changes {
+				t.Errorf("pause %d: %s with %d bytes", pause, message, n)
+			}
+		}
+		awaitReplicas(t, c, id, 2*pause)
+		if pause == 1 {
+			mustRun(t, c.Server, "sandbox", "resume", id)
+			exec("rm early; head -c 300000 /dev/urandom >late; sha256sum late >>sums")
+		}
+	}
+
+	home, other := c.Nodes[1], c.Nodes[2]
+	if len(home.LogLines("checkpoint fetched", 1)) == 0 {
+		home, other = other, home
+	}
+	mustRun(t, c.Server, "node", "cordon", other.Name) // so that only the bucket has the next copy
+	recoverOn := func(to *harness.Machine) {
+		t.Helper()
+		c.Wait("the sandbox on "+to.Name, func(ctx context.Context) bool {
+			got, err := c.Client().GetSandbox(ctx, id)
+			return err == nil && got.State == "paused" && c.Machine(got.NodeID) == to
+		})
+		mustRun(t, c.Server, "sandbox", "resume", id)
+		checkWork(t, c, c.Server, id)
+		exec("sha256sum -c sums")
+	}
+	c.Nodes[0].Kill()
+	recoverOn(home)
+	before := countReplicas(t, c, id)
+	mustRun(t, c.Server, "sandbox", "pause", id)
+	awaitReplicas(t, c, id, before+1)
+	home.Kill()
+	mustRun(t, c.Server, "node", "uncordon", other.Name)
+	recoverOn(other)
+
+	mustRun(t, c.Server, "sandbox", "kill", id)
+	c.Wait("all copies to be deleted", func(context.Context) bool {
+		local, _ := filepath.Glob(filepath.Join(other.DataDir(), "node", "*", "pause-*"))
+		list, err := bucket.ListBucket("kept", nil, gofakes3.ListBucketPage{})
+		return err == nil && len(list.Contents)+len(local) == 0
+	})
+}
+
+func countReplicas(t *testing.T, c *harness.Cluster, id string) int {
+	t.Helper()
+	return len(persist(t, func(ctx context.Context) ([]client.Event, error) {
+		return c.Client().ListEvents(ctx, client.ListEventsOptions{SandboxID: id, Type: "replicated"})
+	}))
+}
+
+func awaitReplicas(t *testing.T, c *harness.Cluster, id string, n int) {
+	t.Helper()
+	c.Wait("the copies to be recorded", func(context.Context) bool { return countReplicas(t, c, id) >= n })
+}
