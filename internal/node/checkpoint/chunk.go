@@ -67,9 +67,9 @@ func scanChunks(ctx context.Context, f *os.File, size int64, do func(Chunk) erro
 				c.Off = off
 			}
 			for ; c.Off+c.Bytes < off; c.Bytes += blockBytes {
-				sum.Write(zeros[:])
+				_, _ = sum.Write(zeros[:]) // never fails
 			}
-			sum.Write(block)
+			_, _ = sum.Write(block) // never fails
 			off, c.Bytes = off+blockBytes, c.Bytes+int64(len(block))
 			if c.Bytes >= minChunk && crc32.Checksum(block, table)%cutEvery == 0 {
 				cut()

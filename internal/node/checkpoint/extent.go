@@ -24,8 +24,8 @@ import (
 // length 0. It is followed by the CRC-32C of all earlier frames. The checksum detects corruption; TLS protects against tampering.
 const (
 	segmentBytes = 1 << 20
-	blockBytes = 4096
-	frameBytes = 12
+	blockBytes   = 4096
+	frameBytes   = 12
 	// flushBytes is how much is received before writeback is started.
 	flushBytes = 8 << 20
 )

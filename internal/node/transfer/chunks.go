@@ -99,7 +99,7 @@ func sendChunks(w http.ResponseWriter, r *http.Request, f *checkpoint.ChunkedFil
 	for _, c := range chunks {
 		packed, err := f.Pack(c)
 		if err == nil {
-			_, err = w.Write(packed)
+			_, err = w.Write(packed) //nolint:gosec // only nodes can connect
 		}
 		if err != nil {
 			return err
