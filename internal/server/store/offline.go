@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
-	"go.uber.org/zap" //nolint:depguard // what is under test
+	"go.uber.org/zap" //nolint:depguard // etcd requires its logger
 	"google.golang.org/grpc"
 )
 
