@@ -48,7 +48,11 @@ func TestImagesInBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	run("created", "backup", "create", dir, "--backup-passphrase-file", passphrase)
-	fillUntilEvicted(t, c, len(names))
+	if err := addFile(t.Context(), c.Client(), "base", "newer"); err != nil {
+		t.Fatal(err)
+	}
+	run("", "template", "placement", "newer", "on_demand")
+	fillUntilEvicted(t, c, len(names)+1)
 
 	use("created", "created")
 	if err := addFile(t.Context(), c.Client(), "parent", "child"); err != nil {
@@ -65,7 +69,10 @@ func TestImagesInBucket(t *testing.T) {
 	c.Server.Signal(os.Interrupt)
 	run("moved aside", "restore", "--replace", dir, "--backup-passphrase-file", passphrase)
 	use("restored", "restored")
-	run("match the nodes", "restore", "finish")
+	if out, code := c.Server.CLI(t.Context(), "restore", "finish"); code == 0 || strings.Count(out, "deleted from the bucket") != 1 {
+		t.Fatalf("finish without confirmation: exit code %d, output %q, want the image of the newer template", code, out)
+	}
+	run("", "restore", "finish", "--yes")
 	run("", "down")
 	c.Server.Again()
 

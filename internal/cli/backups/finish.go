@@ -91,7 +91,7 @@ func (bc commands) finishCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "finish",
 		Short: "End a restore and resume cleanup",
-		Long: "End a restore. The server then deletes snapshots and replicas that have no record, and recovers the\n" +
+		Long: "End a restore. The server then deletes snapshots, replicas and evicted images without a record, and recovers the\n" +
 			"paused sandboxes of lost nodes. The command asks first if that can delete data.",
 		Example: "  sudo cloister restore finish",
 		Args:    command.Exactly(0, "no arguments"),
@@ -115,7 +115,7 @@ func (bc commands) finishCommand() *cobra.Command {
 		}
 		atRisk := slices.ContainsFunc(r.Differences, func(d client.RestoreDifference) bool { return d.AtRisk })
 		if atRisk && !yes {
-			if err := bc.MustConfirm(c.Context(), "Delete the snapshots and replicas without a record, also on nodes that reconnect later?"); err != nil {
+			if err := bc.MustConfirm(c.Context(), "Delete the snapshots, replicas and evicted images without a record, also on nodes that reconnect later?"); err != nil {
 				return err
 			}
 		}

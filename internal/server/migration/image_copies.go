@@ -22,19 +22,66 @@ func (p *copyPlan) imageSync() {
 	if !p.limits.Bucket {
 		return
 	}
-	unused := maps.Clone(p.bucket.Complete)
-	for i := range p.templates {
-		for _, b := range p.templates[i].Builds {
-			delete(unused, b.ImageDigest)
-		}
-	}
+	unused := unusedImages(p.bucket.Complete, p.templates)
 	if p.bucket.Stale() || len(unused) > 0 && !p.restoring || !p.bucket.ListedAt.IsZero() && p.now.Sub(p.bucket.ListedAt) > relistAfter {
 		p.add(Job{kind: jobSyncImages})
 	}
 }
 
-// syncImages lists the bucket's images and deletes the obsolete copies, through a random node that supports that.
+// syncImages lists the bucket's images and deletes the obsolete copies.
 func (mg *Migrator) syncImages(ctx context.Context) error {
+	node, copies, err := mg.listBucket(ctx)
+	if err != nil {
+		return err
+	}
+	return mg.removeObsolete(ctx, node, copies)
+}
+
+// UnrecordedImages returns the images that have a complete copy in the bucket, and that no build uses.
+func (mg *Migrator) UnrecordedImages(ctx context.Context) ([]string, error) {
+	if !mg.cluster.Limits.Bucket {
+		return nil, nil
+	}
+	_, copies, err := mg.listBucket(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, err := mg.templates.Records.Templates(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the templates: %w", err)
+	}
+	var digests []string
+	for digest, complete := range unusedImages(imagesOf(copies), all) {
+		if complete {
+			digests = append(digests, digest)
+		}
+	}
+	return digests, nil
+}
+
+// imagesOf returns the images of some copies, and whether each has a complete one.
+func imagesOf(copies map[string]bool) map[string]bool {
+	complete := map[string]bool{}
+	for name, ok := range copies {
+		digest, _ := wire.ParseImageCopy(name)
+		complete[digest] = complete[digest] || ok
+	}
+	return complete
+}
+
+// unusedImages returns the entries of the images that no build uses.
+func unusedImages(images map[string]bool, all []types.Template) map[string]bool {
+	unused := maps.Clone(images)
+	for i := range all {
+		for _, b := range all[i].Builds {
+			delete(unused, b.ImageDigest)
+		}
+	}
+	return unused
+}
+
+// listBucket lists the copies through a random node that supports that, and records the listing.
+func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, map[string]bool, error) {
 	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
 	for _, i := range rand.Perm(len(nodes)) { //nolint:gosec // the order only avoids a faulty node
 		if !nodes[i].Ready {
@@ -45,17 +92,12 @@ func (mg *Migrator) syncImages(ctx context.Context) error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("node %s: list the images in the bucket: %w", nodes[i].ID, err)
+			return "", nil, fmt.Errorf("node %s: list the images in the bucket: %w", nodes[i].ID, err)
 		}
-		complete := map[string]bool{}
-		for name, ok := range copies {
-			digest, _ := wire.ParseImageCopy(name)
-			complete[digest] = complete[digest] || ok
-		}
-		mg.cluster.Nodes.SetBucketImages(before, complete, time.Now())
-		return mg.removeObsolete(ctx, nodes[i].ID, copies)
+		mg.cluster.Nodes.SetBucketImages(before, imagesOf(copies), time.Now())
+		return nodes[i].ID, copies, nil
 	}
-	return errdefs.Conflictf("no ready node can list the images in the bucket")
+	return "", nil, errdefs.Conflictf("no ready node can list the images in the bucket")
 }
 
 // listImageCopies returns this cluster's copies, and whether each is complete.

@@ -185,19 +185,43 @@ func TestImageCopyIsDeleted(t *testing.T) {
 		}
 		c.want(false, 1)
 	})
-	withBucketCluster(t, "after a restore is finished", func(c *bucketCluster) {
-		c.fill()
-		c.check(restore.Mark(c.dir, time.Now()))
-		c.restart()
-		c.check(c.Templates.DeleteTemplate(c.t.Context(), "app"))
-		c.want(false, 1)
-		c.check(c.Restore.Finish(c.t.Context(), false))
-		c.want(false, 0)
-	})
 	withBucketCluster(t, "not by another cluster", func(c *bucketCluster) {
 		c.Agents.SetImageCopy(wire.ImageCopy("sha256:0", []byte("its key"), "its-build"), true)
 		c.want(true, 1)
 	})
+}
+
+// noBucket is a node that cannot reach the bucket.
+type noBucket struct{ *servertest.Node }
+
+func (noBucket) ListImageCopies(context.Context, *agentv1.ListImageCopiesRequest) (*agentv1.ListImageCopiesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnavailable, errors.New("down"))
+}
+
+func TestNewerImageStaysUntilConfirmed(t *testing.T) {
+	for _, kind := range []string{"image", "bucket"} {
+		withBucketCluster(t, kind, func(c *bucketCluster) {
+			ctx := c.t.Context()
+			c.fill()
+			c.check(restore.Mark(c.dir, time.Now()))
+			c.restart()
+			c.check(c.Templates.DeleteTemplate(ctx, "app")) // the backup does not have it
+			if kind == "bucket" {
+				c.Agents.Set(c.Node.ID, noBucket{c.Node})
+			}
+			if st, err := c.Restore.Status(ctx); err != nil || len(st.Differences) != 1 || st.Differences[0].Kind != kind {
+				c.t.Errorf("restore status: %+v, %v", st, err)
+			}
+			if err := c.Restore.Finish(ctx, false); !errors.Is(err, errdefs.ErrConflict) {
+				c.t.Errorf("finish without confirmation: %v, want ErrConflict", err)
+			}
+			c.want(false, 1)
+			c.check(c.Restore.Finish(ctx, true))
+			c.Agents.Set(c.Node.ID, c.Node)
+			c.wait()
+			c.want(false, 0)
+		})
+	}
 }
 
 func TestCreateWithoutAnyCopy(t *testing.T) {

@@ -2,8 +2,8 @@ package migration
 
 import "github.com/cloister-dev/cloister/internal/core/types"
 
-// A seed is the copy of a live sandbox's previous pause. No record refers to it, so it is never recovered. It is retained so that the next
-// replication sends only what has changed.
+// A seed is the copy of a live sandbox's previous pause. No record refers to it, so it is not recovered automatically. It is retained so
+// that the next replication sends only what has changed.
 
 // seeds has the newest outdated checkpoint of each sandbox.
 type seeds map[types.SandboxID]string

@@ -79,7 +79,20 @@ func (m *Manager) atRisk(ctx context.Context) ([]Difference, error) {
 	for id, node := range replicas {
 		add("replica", id, node, "this copy of a paused sandbox will be deleted: recover the sandbox with `cloister restore adopt ID`")
 	}
-	return out, errors.Join(err, replicaErr)
+	return append(out, m.evictedImages(ctx)...), errors.Join(err, replicaErr)
+}
+
+// evictedImages returns the images in the bucket that no template uses. An unreachable bucket is a difference, so that a restore can be
+// finished without it.
+func (m *Manager) evictedImages(ctx context.Context) (out []Difference) {
+	digests, err := m.cfg.Migration.UnrecordedImages(ctx)
+	if err != nil {
+		return []Difference{{Kind: "bucket", ID: "templates/", AtRisk: true, Advice: fmt.Sprintf("may have images of newer templates, and cannot be checked: %v", err)}}
+	}
+	for _, digest := range digests {
+		out = append(out, Difference{Kind: "image", ID: digest, AtRisk: true, Advice: "this image of a newer template will be deleted from the bucket"})
+	}
+	return out
 }
 
 // moved returns the sandboxes that are not listed yet, because their recorded node may have a newer copy.

@@ -4428,7 +4428,7 @@ export interface components {
             /** @description Finishing the restore can delete data of the object. */
             at_risk: boolean;
             id: string;
-            /** @description One of node, sandbox, snapshot, replica, volume, missing_volume, missing_template, vm, project and network. */
+            /** @description One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, vm, project and network. */
             kind: string;
             /** @description Name of the node that has the object. */
             node?: string;

@@ -722,7 +722,7 @@ Restore:
 
 RestoreDifference:
   _: An object that the server's records and the nodes disagree about.
-  kind: One of node, sandbox, snapshot, replica, volume, missing_volume, missing_template, vm, project and network.
+  kind: One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, vm, project and network.
   node: Name of the node that has the object.
   at_risk: Finishing the restore can delete data of the object.
   advice: What the difference is, and how to resolve it.
