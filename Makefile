@@ -53,9 +53,10 @@ test-setup:
 build: guest sentry console ## build the static binary bin/cloister for this host or for GOARCH
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
 
+# docs/decisions/sentry-tuning.md explains -R.
 guest: ## build the guest agent, which bin/cloister embeds
 	@find $(dir $(GUEST)) -name 'cloister-*' ! -name '$(notdir $(GUEST))' -delete # bin/cloister embeds the whole directory
-	$(GO) build -ldflags '-s -w' -o $(GUEST) ./cmd/cloister-guest
+	$(GO) build -ldflags '-s -w -R 0x80000' -o $(GUEST) ./cmd/cloister-guest
 
 sentry: ## build the gVisor sentry, which bin/cloister embeds
 	@find $(dir $(SENTRY)) -name 'cloister-*' ! -name 'cloister-sentry-$(GOARCH).*' -delete

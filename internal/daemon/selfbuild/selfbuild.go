@@ -72,7 +72,9 @@ func build(ctx context.Context, from source, dir, name string) (string, error) {
 	}
 	defer func() { _ = os.RemoveAll(work) }() // a temporary directory
 	made := filepath.Join(work, name)
-	cmd := exec.CommandContext(ctx, goCommand(), "build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-s -w", "-o", made, "./cmd/"+name) //nolint:gosec // the toolchain that built this binary
+	const ldflags = "-ldflags=-s -w -R 0x80000" // docs/decisions/sentry-tuning.md explains -R
+
+	cmd := exec.CommandContext(ctx, goCommand(), "build", "-trimpath", "-gcflags=all=-dwarf=false", ldflags, "-o", made, "./cmd/"+name) //nolint:gosec // the toolchain that built this binary
 	cmd.Dir = from.root
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-mod=readonly -buildvcs=false", "GOWORK=off")
 	if from.cache != "" {
