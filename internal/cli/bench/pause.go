@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -242,6 +243,9 @@ func (b *bench) fork(ctx context.Context) (Result, error) {
 	name := fmt.Sprintf("fork of %d", forkCount)
 	all, answered := Series{Name: name, Unit: "ms", Target: forkTarget}, Series{Name: name + "+answer", Unit: "ms"}
 	for range b.rounds() {
+		if b.Conn.Local { // as in forkLoaded, the node has time to prestart sentries
+			retry.Wait(ctx, settleTime)
+		}
 		begin := time.Now()
 		created, took, err := b.forkMany(ctx, g.Sandbox.ID, forkCount)
 		if err == nil {
