@@ -2,12 +2,9 @@ package agent
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -84,13 +81,6 @@ func (sv *saver) linkCheckpoint(id string, from *checkpoint.Held, pause bool) (c
 	m := from.Manifest
 	m.Pause, m.CreatedAt = pause, now()
 	return sv.saves.Commit(st, m)
-}
-
-// newPauseCheckpointID returns a unique ID for a sandbox's pause checkpoint. The random suffix is a secret that the server passes on: any node
-// that knows the ID can fetch the checkpoint.
-func newPauseCheckpointID(r *journal.Record) string {
-	const secret = 16 // 80 bits of rand.Text; the ID stays within its length limit for any generation
-	return "pause-" + string(r.ID) + "-" + strconv.FormatInt(r.Generation, 10) + "-" + strings.ToLower(rand.Text()[:secret])
 }
 
 // dropPauseCheckpoint deletes the sandbox's pause checkpoint, if it has one.

@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // canExtract reports whether the engine can extract a sandbox's files from its memory checkpoint.
@@ -61,7 +62,7 @@ func (sv *saver) extractFiles(ctx context.Context, in *instance) (none checkpoin
 		return none, err
 	}
 	defer from.Release()
-	st, err := sv.saves.Begin(newPauseCheckpointID(&r))
+	st, err := sv.saves.Begin(wire.NewPauseID(r.ID, r.Generation))
 	if err != nil {
 		return none, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // A running sandbox moves live: its guest is streamed and never written to a file. On the source, the guest is frozen from the start of the
@@ -145,7 +146,7 @@ func (mv *mover) thawMoved(ctx context.Context, in *instance) error {
 //
 // Preconditions: the caller holds in.op.
 func (mv *mover) saveLiveMove(ctx context.Context, in *instance, r journal.Record) (journal.Record, error) {
-	r.Checkpoint = newPauseCheckpointID(&r)
+	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation)
 	in.set(&r)
 	m, err := mv.saver.saveFrozen(ctx, in, engine.SaveSpec{Kind: engine.SaveMemory})
 	if err != nil {

@@ -110,7 +110,7 @@ func (sv *saver) putPausing(ctx context.Context, in *instance, reason string) er
 	r.Reason = reason
 	r.State, r.Deadline = types.StatePausing, now().Add(in.saveTimeout(sv.cfg.PauseTimeout))
 	r.Generation++
-	r.Checkpoint = newPauseCheckpointID(&r)
+	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation)
 	return sv.put(ctx, in, r)
 }
 

@@ -121,7 +121,7 @@ func (sv *saver) rollbackPaused(ctx context.Context, in *instance, from *checkpo
 	before := in.record()
 	r := before
 	r.Generation++
-	r.Checkpoint = newPauseCheckpointID(&r)
+	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation)
 	m, err := sv.linkCheckpoint(r.Checkpoint, from, true)
 	if err != nil {
 		return fmt.Errorf("roll sandbox %s back: %w", in.id, err)

@@ -14,10 +14,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // With checkpoint format 2, the bucket has a large file as checkpoints/ID/files/NAME.index and packed chunks. The pauses of a sandbox share
-// the chunks in chunks/GROUP/HEX. chunks/GROUP/uses/ID/NAME lists those of a file. It is not encrypted, because Unstore has no keys.
+// the chunks in chunks/SANDBOX/HEX. chunks/SANDBOX/uses/ID/NAME lists those of a file. It is not encrypted, because Unstore has no keys.
 const (
 	// parallelChunks limits the concurrent requests of a transfer.
 	parallelChunks = 4
@@ -25,10 +26,10 @@ const (
 	maxUses = 256 << 20
 )
 
-// chunkDir returns the prefix of a checkpoint's chunks. The group of pause-SANDBOX-GENERATION-RANDOM is SANDBOX.
+// chunkDir returns the prefix of a checkpoint's chunks.
 func chunkDir(id string) string {
-	group, _, _ := strings.Cut(strings.TrimPrefix(id, "pause-"), "-")
-	return "chunks/" + group + "/"
+	sandbox, _ := wire.ParsePauseID(id)
+	return "chunks/" + string(sandbox) + "/"
 }
 
 // chunkObject returns the object with a chunk, and its key.

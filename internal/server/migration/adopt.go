@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -125,24 +122,13 @@ func (v *copyView) unrecordedReplicas(alive func(types.SandboxID) bool) map[stri
 	for i := range v.nodes {
 		n := &v.nodes[i]
 		for checkpoint, since := range n.replicas {
-			id, generation := parsePauseCheckpoint(checkpoint)
+			id, generation := wire.ParsePauseID(checkpoint)
 			if _, ok := needed[checkpoint]; !ok && !since.After(n.firstSeen) && !alive(id) && v.records[id].Generation <= generation {
 				out[checkpoint] = n.id
 			}
 		}
 	}
 	return out
-}
-
-// parsePauseCheckpoint parses the ID that a node gives to the checkpoint of a pause: pause-SANDBOX-GENERATION-RANDOM.
-func parsePauseCheckpoint(checkpoint string) (types.SandboxID, int64) {
-	id, rest, _ := strings.Cut(strings.TrimPrefix(checkpoint, "pause-"), "-")
-	number, _, _ := strings.Cut(rest, "-")
-	generation, err := strconv.ParseInt(number, 10, 64)
-	if err != nil {
-		generation = math.MaxInt64 // it may be the latest
-	}
-	return types.SandboxID(id), generation
 }
 
 // AdoptReplica recovers the sandbox of an unrecorded replica on the node that has the replica. The caller must make sure that no silent node

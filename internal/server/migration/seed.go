@@ -1,6 +1,9 @@
 package migration
 
-import "github.com/cloister-dev/cloister/internal/core/types"
+import (
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
 
 // A seed is the copy of a live sandbox's previous pause. No record refers to it, so it is not recovered automatically. It is retained so
 // that the next replication sends only what has changed.
@@ -9,8 +12,8 @@ import "github.com/cloister-dev/cloister/internal/core/types"
 type seeds map[types.SandboxID]string
 
 func (s seeds) add(checkpoint string) {
-	id, generation := parsePauseCheckpoint(checkpoint)
-	if _, newest := parsePauseCheckpoint(s[id]); s[id] == "" || generation > newest {
+	id, generation := wire.ParsePauseID(checkpoint)
+	if _, newest := wire.ParsePauseID(s[id]); s[id] == "" || generation > newest {
 		s[id] = checkpoint
 	}
 }
@@ -35,7 +38,7 @@ func (v *copyView) findSeeds(needed map[string]struct{}) (onNodes, inBucket seed
 
 // isNodeSeed reports whether a node should retain an outdated replica.
 func (p *copyPlan) isNodeSeed(n *nodeView, checkpoint string) bool {
-	id, _ := parsePauseCheckpoint(checkpoint)
+	id, _ := wire.ParsePauseID(checkpoint)
 	r := p.records[id]
 	_, replaced := n.replicas[r.Checkpoint]
 	return p.nodeSeeds[id] == checkpoint && n.schedulable && !n.lowDisk && !replaced && len(r.Holders)+1 < p.limits.SnapshotReplicas && p.alive(id)
@@ -43,12 +46,12 @@ func (p *copyPlan) isNodeSeed(n *nodeView, checkpoint string) bool {
 
 // isBucketSeed reports whether the bucket should retain an outdated checkpoint.
 func (p *copyPlan) isBucketSeed(checkpoint string) bool {
-	id, _ := parsePauseCheckpoint(checkpoint)
+	id, _ := wire.ParsePauseID(checkpoint)
 	return p.bucketSeeds[id] == checkpoint && !p.records[id].Bucket && p.alive(id)
 }
 
 // bucketLock returns the key under which bucket jobs exclude each other. The checkpoints of a sandbox share objects.
 func bucketLock(checkpoint string) string {
-	id, _ := parsePauseCheckpoint(checkpoint)
+	id, _ := wire.ParsePauseID(checkpoint)
 	return string(id)
 }
