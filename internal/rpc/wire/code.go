@@ -79,6 +79,8 @@ func FromNode(node types.NodeID, err error) error {
 		case kind != errdefs.ErrUnavailable: //nolint:errorlint // an entry of the table above
 		case connect.IsWireError(err): // the node has responded
 			text = "node " + string(node) + ": " + text
+		case connectErr.Code() == connect.CodeDeadlineExceeded: // it may be waiting for a peer or the bucket
+			text = "node " + string(node) + " did not respond in time"
 		default:
 			text = "node " + string(node) + " is unreachable: " + text
 		}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 func TestNodeThatRespondsIsNotUnreachable(t *testing.T) {
 	for want, sent := range map[string]error{
 		"node aaaaaa: storage is down":             connect.NewWireError(connect.CodeUnavailable, errors.New("storage is down")),
+		"node aaaaaa did not respond in time":      connect.NewError(connect.CodeDeadlineExceeded, context.DeadlineExceeded),
 		"node aaaaaa is unreachable: link is down": connect.NewError(connect.CodeUnavailable, errors.New("link is down")),
 	} {
 		if err := FromNode("aaaaaa", sent); !errors.Is(err, errdefs.ErrUnavailable) || err.Error() != want {
