@@ -90,3 +90,22 @@ func TestKillOnPartitionedNode(t *testing.T) {
 		})
 	}
 }
+
+// TestKillEventOfMovedSandbox deletes the placement before the node reports the kill.
+func TestKillEventOfMovedSandbox(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		if _, err := p.Migration.Move(t.Context(), p.box.ID); err != nil {
+			t.Fatal(err)
+		}
+		p.advanceBoth(t, 2*time.Second)
+		if err := p.Sandboxes.Kill(t.Context(), p.box.ID); err != nil {
+			t.Fatal(err)
+		}
+		servertest.Sleep(3 * time.Second)
+		p.reportBoth(t)
+		if all, err := p.Server.Cluster.Events(t.Context(), cluster.EventQuery{Type: "killed", Limit: 9}); err != nil || len(all) != 1 {
+			t.Errorf("%d events, %v; want 1", len(all), err)
+		}
+	})
+}

@@ -43,7 +43,11 @@ func (ns *Manager) mayReport(box *types.Sandbox) bool {
 	if p, ok := ns.cluster.Records.Placement(box.ID); ok {
 		return cluster.MayReport(&p, box)
 	}
-	return cluster.MayReport(nil, box)
+	if cluster.MayReport(nil, box) {
+		return true
+	}
+	known, _ := ns.cluster.Index.Get(box.ID) // a kill can delete the placement before the node reports it
+	return box.State.Ended() && known.NodeID == box.NodeID
 }
 
 // log logs the ignored changes.
