@@ -394,3 +394,20 @@ func TestForcedDrainOfTheOnlyNode(t *testing.T) {
 		}
 	})
 }
+
+// TestDrainWaitsForLostSandbox drains a node that is down. Its sandbox still runs.
+func TestDrainWaitsForLostSandbox(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &pair{Cluster: servertest.NewRunningCluster(t), b: servertest.NewNode("bbbbbb")}
+		servertest.MustCreate(t, p.Cluster, sandboxes.CreateRequest{Timeout: time.Hour})
+		p.Join(t, p.b)
+		servertest.Disconnect(t, p.Cluster, p.Node, 20*time.Second, p.b)
+		for _, force := range []bool{false, true} {
+			p.drain(t, nodes.DrainRequest{Timeout: 5 * time.Second, Force: force})
+			servertest.Advance(t, p.Cluster, 12*time.Second, p.b)
+			if d := servertest.MustGetNode(t, p.Cluster, "aaaaaa").Drain; d.DoneAt.IsZero() || strings.Contains(d.Error, "may still run") == force {
+				t.Errorf("force %t: %+v", force, d)
+			}
+		}
+	})
+}

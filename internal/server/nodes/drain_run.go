@@ -109,6 +109,9 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		ns.drains.change(node, func(g *drainState) { g.waiting = []string{what} })
 		return ns.stillDraining(node, d.StartedAt)
 	})...)
+	if lost := ns.cluster.Index.OnNode(node, cluster.IsLostWithNode); len(lost) > 0 {
+		waiting = append(waiting, fmt.Sprintf("the node is down, and %d sandboxes may still run on it", len(lost)))
+	}
 	if len(waiting) > 0 && d.Force && (late || d.Deadline.IsZero()) {
 		ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "drained node has data that no other node has", cluster.NodeAttr(node), slog.Any("what", waiting))
 		waiting = nil
