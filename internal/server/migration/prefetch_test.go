@@ -1,13 +1,18 @@
 package migration_test
 
 import (
+	"context"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/migration"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -79,4 +84,34 @@ func TestTemplateSelector(t *testing.T) {
 	if box := servertest.MustCreate(t, c, req); box.NodeID != "aaaaaa" {
 		t.Errorf("created at %s", box.NodeID)
 	}
+}
+
+// TestPrefetchOfDeletedTemplate completes a fetch after the deletion of its template.
+func TestPrefetchOfDeletedTemplate(t *testing.T) {
+	c, second := servertest.NewCluster(t, nil), servertest.NewNode("bbbbbb")
+	servertest.MustBuild(t, c, "app", "sha256:"+strings.Repeat("7", 64))
+	second.SetImages()
+	c.Join(t, second)
+	tpl, err := c.Records.Template(t.Context(), "app")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := tpl.Builds[0]
+	c.Agents.Set(second.ID, slowFetcher{second, func() error { return c.Templates.DeleteTemplate(t.Context(), "app") }})
+	if err := c.Migration.CopyBuild(t.Context(), migration.Job{Node: second.ID, Template: tpl.ID, Build: b}); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Contains(second.Removed(), b.ImageDigest) {
+		t.Error("the node retains the image")
+	}
+}
+
+// slowFetcher calls a function during each fetch.
+type slowFetcher struct {
+	*servertest.Node
+	during func() error
+}
+
+func (n slowFetcher) Fetch(context.Context, *agentv1.FetchRequest) (*agentv1.FetchResponse, error) {
+	return &agentv1.FetchResponse{}, n.during()
 }

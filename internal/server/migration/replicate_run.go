@@ -304,6 +304,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 
 // CopyBuild fetches a build's image and checkpoint to a node.
 func (mg *Migrator) CopyBuild(ctx context.Context, j Job) error {
+	defer mg.templates.FreeIfDeleted(ctx, j.Template, j.Build)
 	req := &agentv1.FetchRequest{ImageDigest: j.Build.ImageDigest, TemplateId: string(j.Template)}
 	if j.warm && j.Build.Checkpoint == "" {
 		req.Warm = wire.ResourcesToWire(cluster.OrElse(j.Build.Resources, mg.cluster.Limits.DefaultResources))

@@ -121,6 +121,14 @@ func (ts *templates) freeBuilds(ctx context.Context, id types.TemplateID, builds
 	}
 }
 
+// FreeIfDeleted frees a build that was deleted while a node was fetching it.
+func (c *Manager) FreeIfDeleted(ctx context.Context, id types.TemplateID, b types.Build) {
+	t, err := c.Records.Template(ctx, string(id))
+	if _, exists := t.Build(b.ID); !exists && (err == nil || errors.Is(err, errdefs.ErrNotFound)) {
+		c.freeBuilds(ctx, id, []types.Build{b})
+	}
+}
+
 // unfreed has the images of each template's deleted builds, until they are removed from the nodes.
 type unfreed struct {
 	mu     sync.Mutex
