@@ -257,7 +257,7 @@ func (d *daemon) imageStore(ctx context.Context) (*image.Store, error) {
 	}
 	images, err := image.New(image.Config{
 		Dir: d.path("node", "images"), CacheDir: d.cfg.CacheDir, Guest: guest, Logger: d.log, ResponseTimeout: d.cfg.RegistryTimeout,
-		Outbound: outboundRules(d.cfg), GrowDisk: d.disk.grow,
+		Outbound: outboundRules(d.cfg), GrowDisk: d.disk.grow, DiskPressure: d.disk.pressure,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open images: %w", err)

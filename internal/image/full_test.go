@@ -136,3 +136,17 @@ func TestRemoveOnFullDisk(t *testing.T) {
 	}
 	assertNoLeftovers(t, s)
 }
+
+func TestPruneUnderDiskPressure(t *testing.T) {
+	s := newStore(t, nil)
+	r := s.NewRecorder()
+	defer closeTest(t, r)
+	cached, used := record(t, r, "cached", "1"), record(t, r, "used", "1")
+	s.cfg.DiskPressure = func() string { return "full" }
+	if err := errors.Join(s.PutStep(stepKey(1), cached), s.PutStep(stepKey(2), used), s.Prune(t.Context(), []string{used})); err != nil {
+		t.Fatal(err)
+	}
+	if s.hasLayer(cached) || !s.hasLayer(used) {
+		t.Errorf("the cached layer exists: %t; the layer of a running build: %t", s.hasLayer(cached), s.hasLayer(used))
+	}
+}

@@ -60,6 +60,8 @@ type Config struct {
 	CacheAge time.Duration
 	// CacheBytes limits the size of the layers of cached build steps; zero means 10 GiB. Prune enforces it.
 	CacheBytes int64
+	// DiskPressure, if set, returns why the disk is too full for new sandboxes, or "". Prune then empties that cache.
+	DiskPressure func() string
 	// Outbound limits the registry addresses of Restricted requests.
 	Outbound safedial.Rules
 	// GrowDisk, if set, enlarges a directory's file system before a large import.

@@ -161,7 +161,11 @@ func (s *Store) prune(ctx context.Context, inUse []string) error {
 	if err != nil {
 		return err
 	}
-	keep, drop := chooseSteps(steps, s.cfg.CacheBytes, func(layer string) int64 {
+	limit := s.cfg.CacheBytes
+	if s.cfg.DiskPressure != nil && s.cfg.DiskPressure() != "" {
+		limit = 0
+	}
+	keep, drop := chooseSteps(steps, limit, func(layer string) int64 {
 		if layer == "" || needed[layer] {
 			return 0
 		}

@@ -39,8 +39,11 @@ func (a *Agent) evictUpTo() (latest time.Time, low bool) {
 	return latest, isLowDisk(a.cfg.usedDisk(), pressure)
 }
 
-// ListUnusedImages returns the images that the node would evict, least recently used first.
+// ListUnusedImages returns the images that the node would evict, least recently used first. A full node first frees its build cache.
 func (a *Agent) ListUnusedImages(ctx context.Context, _ *agentv1.ListUnusedImagesRequest) (*agentv1.ListUnusedImagesResponse, error) {
+	if a.cfg.DiskPressure() != "" {
+		a.PruneLayers(ctx)
+	}
 	latest, low := a.evictUpTo()
 	if !low {
 		return &agentv1.ListUnusedImagesResponse{}, nil
