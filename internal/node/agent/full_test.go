@@ -2,8 +2,10 @@ package agent
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,4 +71,10 @@ func TestDiskPressureDrainsPools(t *testing.T) {
 			m.t.Errorf("%d warm sandboxes on a full disk", ready)
 		}
 	})
+}
+
+func TestFullDiskIsUnavailable(t *testing.T) {
+	if err := asUnavailable(&os.PathError{Op: "mkdir", Err: syscall.ENOSPC}); !errors.Is(err, errdefs.ErrUnavailable) {
+		t.Errorf("a resume on a full disk fails with an internal error: %v", err)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"syscall"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -146,9 +147,9 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 	return sv.putRestored(ctx, in, r, "resumed")
 }
 
-// asUnavailable turns ErrInvalid and ErrNotFound into ErrUnavailable, because a bad checkpoint is not the caller's fault.
+// asUnavailable turns the errors of a bad checkpoint or a full disk into ErrUnavailable, because they are not the caller's fault.
 func asUnavailable(err error) error {
-	if errors.Is(err, errdefs.ErrInvalid) || isNotFound(err) {
+	if errors.Is(err, errdefs.ErrInvalid) || isNotFound(err) || errors.Is(err, syscall.ENOSPC) {
 		return errdefs.Unavailablef("%v", err)
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -55,9 +56,28 @@ func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox
 		return types.Sandbox{}, errdefs.Conflictf("a move or another operation on sandbox %s is in progress; retry later", id)
 	}
 	defer release()
+	return mg.move(ctx, id, false)
+}
+
+// MoveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
+// or resumed the sandbox. Errors: those of Move.
+func (mg *Migrator) MoveForResume(ctx context.Context, id types.SandboxID, from types.NodeID) error {
+	release, err := mg.cluster.Locks.Acquire(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if box, _ := mg.cluster.Index.Get(id); box.NodeID == from && box.State == types.StatePaused {
+		_, err = mg.move(ctx, id, true)
+	}
+	return err
+}
+
+// move does the work of Move. resuming means that a paused sandbox needs the capacity of a running one. The caller holds the sandbox's lock.
+func (mg *Migrator) move(ctx context.Context, id types.SandboxID, resuming bool) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, mg.saveTimeout(id, moveDeadline))
 	defer cancel()
-	t, err := mg.planMove(ctx, id)
+	t, err := mg.planMove(ctx, id, resuming)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
@@ -96,7 +116,7 @@ func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox
 }
 
 // planMove finds the sandbox and its candidate targets. Errors: ErrConflict, ErrExhausted, with the reason.
-func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID) (*transfer, error) {
+func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, resuming bool) (*transfer, error) {
 	box, err := mg.cluster.Live(ctx, id)
 	if err != nil {
 		return nil, err
@@ -118,7 +138,7 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID) (*transfer
 	if !ok {
 		return nil, errdefs.Unavailablef("sandbox %s: its node %s is not known", id, box.NodeID)
 	}
-	d, err := mg.chooseTargets(ctx, box, source)
+	d, err := mg.chooseTargets(ctx, box, source, resuming)
 	if err != nil {
 		return nil, err
 	}
@@ -126,10 +146,12 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID) (*transfer
 }
 
 // chooseTargets returns the nodes that can restore a sandbox from source, best first. Errors: ErrExhausted with the reasons.
-func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source types.Node) ([]types.NodeID, error) {
+func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source types.Node, resuming bool) ([]types.NodeID, error) {
 	ask := scheduler.Request{Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(), MadeOn: source.Compatibility().For(&box)}
 	if box.State == types.StatePaused {
-		ask.Resources = types.Resources{DiskBytes: box.Resources.DiskBytes}
+		if !resuming {
+			ask.Resources = types.Resources{DiskBytes: box.Resources.DiskBytes}
+		}
 		ask.MadeOn = restoreRequirements(&box, ask.MadeOn)
 		if r, ok := mg.cluster.Records.Replica(box.ID); ok && r.Generation == box.Generation && r.MadeOn != nil {
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
@@ -151,7 +173,10 @@ func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source
 	if len(d.Candidates) == 0 {
 		return nil, errdefs.Exhaustedf("no other node can accept sandbox %s: %s", box.ID, d.Explain(cluster.MaxExplained))
 	}
-	return d.Candidates[:min(maxTargets, len(d.Candidates))], nil
+	holders := mg.Replication.holdersOf(box.ID) // they need only what has changed
+	targets := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool { return n.ID != source.ID && holders[n.ID] }).Candidates
+	targets = append(targets, slices.DeleteFunc(d.Candidates, func(n types.NodeID) bool { return slices.Contains(targets, n) })...)
+	return targets[:min(maxTargets, len(targets))], nil
 }
 
 // prefetch fetches the image on the first target that can get it, and drops the targets before that one.
@@ -231,6 +256,9 @@ func (mg *Migrator) receive(ctx context.Context, t *transfer) error {
 		if ctx.Err() != nil {
 			break
 		}
+	}
+	if why := mg.cluster.Nodes.DiskPressure(t.Sandbox.NodeID); why != "" { // the target sees only an interrupted stream
+		last = fmt.Errorf("%w; the source node has %s", last, why)
 	}
 	return fmt.Errorf("move sandbox %s: %w", t.Sandbox.ID, last)
 }

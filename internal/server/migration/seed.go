@@ -55,3 +55,18 @@ func bucketLock(checkpoint string) string {
 	id, _ := wire.ParsePauseID(checkpoint)
 	return string(id)
 }
+
+// holdersOf returns the nodes that have a replica or a seed of a sandbox.
+func (p *Replication) holdersOf(id types.SandboxID) map[types.NodeID]bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	holders := map[types.NodeID]bool{}
+	for node, replicas := range p.replicas {
+		for checkpoint := range replicas {
+			if of, _ := wire.ParsePauseID(checkpoint); of == id {
+				holders[node] = true
+			}
+		}
+	}
+	return holders
+}

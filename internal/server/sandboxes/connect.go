@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -91,6 +92,7 @@ func (c *Manager) holdFor(ctx context.Context, id types.SandboxID, req ConnectRe
 func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
+	c.leaveFullDisk(ctx, &h.Sandbox)
 	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, false, err
@@ -108,6 +110,18 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 		return now, err
 	})
 	return box, resumed, err
+}
+
+// leaveFullDisk moves a paused sandbox off a node that lacks disk space. After a failure, enough time remains to resume it on that node.
+func (c *Manager) leaveFullDisk(ctx context.Context, box *types.Sandbox) {
+	if box.State != types.StatePaused || c.cluster.Nodes.DiskPressure(box.NodeID) == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline/2)
+	defer cancel()
+	if err := c.MoveForResume(ctx, box.ID, box.NodeID); err != nil {
+		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox resumes on a full disk", slog.String("sandbox_id", string(box.ID)), cluster.ErrAttr(err))
+	}
 }
 
 // resumeQuota returns the quota request for running an existing sandbox.

@@ -30,6 +30,9 @@ type Manager struct {
 	pins      Pins
 	newPins   pinCounts
 
+	// MoveForResume moves a paused sandbox to a node that can run it. Set it before the first use.
+	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID) error
+
 	saving saving
 	wakes  flight.Group[types.SandboxID, types.Route] // deduplicates auto-resumes
 	// Expiries is the state for expiry decisions.
