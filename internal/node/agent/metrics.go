@@ -118,7 +118,7 @@ var (
 	descAllocated = prometheus.NewDesc("cloister_node_allocated", "Resources allocated on the node, including warm sandboxes.", []string{"resource"}, nil)
 	descCapacity  = prometheus.NewDesc("cloister_node_capacity", "Resources that the node can allocate.", []string{"resource"}, nil)
 	descSaves     = prometheus.NewDesc("cloister_node_checkpoints", "Checkpoints on the node by use.", []string{"use"}, nil)
-	descSaveBytes = prometheus.NewDesc("cloister_node_checkpoint_bytes", "Disk space used by all checkpoints.", nil, nil)
+	descSaveBytes = prometheus.NewDesc("cloister_node_checkpoint_bytes", "Total size of all checkpoints. Shared memory counts once, but reflinked blocks count for each checkpoint, so their disk usage can be lower.", nil, nil)
 	descOutbox    = prometheus.NewDesc("cloister_node_unreported_changes", "Changes that the server has not acknowledged.", nil, nil)
 )
 

@@ -249,7 +249,7 @@ func (s *Store) List() []Manifest {
 	return out
 }
 
-// Bytes returns the disk usage of all checkpoints. Shared files are counted once.
+// Bytes returns the total size of all checkpoints. Shared files are counted once, and reflinked blocks for each checkpoint.
 func (s *Store) Bytes() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
