@@ -50,8 +50,13 @@ type pipeReader struct {
 }
 
 // readAt fills part, unless the file ends first. Earlier data that has not been requested yet goes to the spill file. No range may be
-// requested twice.
-func (p *pipeReader) readAt(part []byte, at int64) (int, error) {
+// requested twice. A failure, as on a full disk, closes the pipe, because its writer would otherwise wait forever.
+func (p *pipeReader) readAt(part []byte, at int64) (_ int, err error) {
+	defer func() {
+		if err != nil && !errors.Is(err, errShort) {
+			_ = p.pipe.Close() // read-only
+		}
+	}()
 	if err := p.spillUntil(at); err != nil {
 		return 0, err
 	}

@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/sentry/memmap"
 	"gvisor.dev/gvisor/pkg/sentry/state/stateio"
+
+	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
 // TestPipeReaderOutOfOrder reads the parts of a pipe out of order, as a sentry does when it needs some pages early.
@@ -119,5 +121,26 @@ func TestPipeWaitsForFiles(t *testing.T) {
 	}
 	if err := errors.Join(pages.Close(), other.Close(), w.Close()); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestPipeReaderFailsWriter checks that a full disk does not leave the writer of a pipe blocked.
+func TestPipeReaderFailsWriter(t *testing.T) {
+	r, w, err := newPipe()
+	full, openErr := os.OpenFile("/dev/full", os.O_RDWR, 0)
+	if err := errors.Join(err, openErr); err != nil {
+		t.Fatal(err)
+	}
+	defer closefds.All([]*os.File{r, w, full})
+	_, _ = w.WriteString("pages")
+	in := pipeReader{pipe: r, spill: full}
+	if _, err := in.readAt(make([]byte, 1), 2); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("read: %v", err)
+	}
+	for err == nil { // a process that another test is starting may briefly have the pipe open
+		_, err = w.Write(make([]byte, pipeBytes))
+	}
+	if !errors.Is(err, unix.EPIPE) || in.released() {
+		t.Errorf("write: %v; want EPIPE, and a guest that is not released", err)
 	}
 }
