@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -96,6 +97,15 @@ func (m *Machine) Fill() error {
 		return fmt.Errorf("fill the disk of %s: %w", m.Name, err)
 	}
 	return nil
+}
+
+// FillExcept is like Fill, but leaves some bytes free.
+func (m *Machine) FillExcept(bytes int64) error {
+	var stat syscall.Statfs_t
+	if err := syscall.Statfs(m.DataDir(), &stat); err != nil {
+		return fmt.Errorf("fill the disk of %s: %w", m.Name, err)
+	}
+	return command("fallocate", "-l", strconv.FormatInt(int64(stat.Bavail)*stat.Bsize-bytes, 10), m.filler()) //nolint:gosec // no disk has 2^63 bytes
 }
 
 // Free undoes Fill.

@@ -3,6 +3,7 @@ package hosts_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -35,8 +36,62 @@ func loggedBytes(t *testing.T, message string, n int, hosts ...*harness.Machine)
 	return line.Bytes
 }
 
-// TestTransfersSendOnlyChanges pauses a sandbox with 1 GiB of files twice, and then recovers it from each kind of copy.
 func TestTransfersSendOnlyChanges(t *testing.T) {
+	t.Run("pauses", transferPauses)
+	t.Run("moves", transferMoves)
+}
+
+// transferMoves moves a running sandbox to the node with its last replica, and then between nodes that lack disk space.
+func transferMoves(t *testing.T) {
+	const files, changes = 256 << 20, 48 << 20
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Disk: "1500M", Programs: []string{workloadDir}, Flags: []string{
+		"--reserved-disk", "64MiB", "--sandbox-disk", "512MiB",
+	}})
+	first, second := c.Nodes[0], c.Nodes[1]
+	id := sandboxOn(t, c, first).ID
+	work(t, c, c.Server, id)
+	exec := func(script string) {
+		t.Helper()
+		mustRun(t, c.Server, "sandbox", "exec", "-u", "root", id, "cd /root; "+script)
+	}
+	exec(fmt.Sprintf("head -c 1000000 /dev/urandom >early; head -c %d /dev/urandom >large; sha256sum large >sums", files))
+	mustRun(t, c.Server, "sandbox", "pause", id)
+	awaitReplicas(t, c, id, 1)
+	mustRun(t, c.Server, "sandbox", "resume", id)
+	exec("rm early; head -c 300000 /dev/urandom >late; sha256sum late >>sums")
+	mustRun(t, c.Server, "node", "drain", first.Name)
+	if n := loggedBytes(t, "sandbox received", 1, second); n > changes {
+		t.Fatalf("the move sent %d bytes", n)
+	}
+
+	if err := first.FillExcept(files * 3 / 4); err != nil {
+		t.Fatal(err)
+	}
+	mustRun(t, c.Server, "node", "uncordon", first.Name)
+	if _, err := c.Client().DrainNode(t.Context(), second.Name, client.DrainNodeRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("the target to reject the sandbox", func(context.Context) bool { return len(first.LogLines("must stay free", 1)) > 0 })
+	mustRun(t, c.Server, "node", "uncordon", second.Name)
+
+	mustRun(t, c.Server, "sandbox", "pause", id)
+	if err := errors.Join(first.Free(), second.Fill()); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("disk pressure", func(ctx context.Context) bool {
+		n, err := c.Client().GetNode(ctx, second.Name)
+		return err == nil && n.DiskPressure != ""
+	})
+	mustRun(t, c.Server, "sandbox", "resume", id)
+	checkWork(t, c, c.Server, id)
+	exec("sha256sum -c sums")
+	if err := second.Free(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// transferPauses pauses a sandbox with 1 GiB of files twice, and then recovers it from each kind of copy.
+func transferPauses(t *testing.T) {
 	const at, files, changes = "10.99.0.14:9000", 1 << 30, 64 << 20 // the fifth host has the bucket
 	c := harness.NewCluster(t, harness.Shape{Nodes: 3, Programs: []string{workloadDir}, Flags: []string{
 		"--storage", "image", "--storage-size", "4GiB", "--reserved-disk", "64MiB", "--sandbox-disk", "2GiB",

@@ -171,6 +171,9 @@ func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err er
 	if err != nil {
 		return saved, err
 	}
+	for (4+int64(len(raw))+saved.Bytes)%cloneAlign != 0 { // aligned pages can be matched with the blocks of a checkpoint
+		raw = append(raw, ' ')
+	}
 	if _, err := s.spec.Stream.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(raw))), raw...)); err != nil { //nolint:gosec // small
 		return saved, err
 	}
@@ -283,7 +286,10 @@ func (in *streamReceiver) close() {
 // feed passes the pages to the sentry as they arrive. The guest cannot run until the pipe ends with runMarker, so with Hold it is frozen
 // before that. If the daemon dies first, the sentry waits until it is killed.
 func (s *startOp) feed(ctx context.Context) error {
-	if _, err := io.CopyBuffer(onlyWriter{s.receiver.pages}, onlyReader{s.receiver.from}, make([]byte, pipeBytes)); err != nil {
+	switch _, err := io.CopyBuffer(onlyWriter{s.receiver.pages}, onlyReader{s.receiver.from}, make([]byte, pipeBytes)); {
+	case errors.Is(err, unix.EPIPE):
+		return errdefs.Unavailablef("the guest was not loaded, possibly for lack of disk space or memory: %v", err)
+	case err != nil:
 		return streamError(err)
 	}
 	if s.spec.Hold {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -409,9 +410,11 @@ func (c *incomingSandbox) bring(n *node, id types.SandboxID) error {
 // DialPeer connects only to the node that has the guest.
 func (c *incomingSandbox) DialPeer(context.Context, types.NodeID, string) (net.Conn, error) {
 	near, far := net.Pipe()
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = transfer.BeginGuest(w, small()) // the receiver notices missing data
-		_, _ = w.Write(c.stream.Bytes())
+	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = transfer.SendGuest(w, r, small(), func(w io.Writer) error { // the receiver notices missing data
+			_, err := w.Write(c.stream.Bytes())
+			return err
+		})
 	})}
 	go func() { _ = srv.Serve(&oneConn{conn: far}) }() // exits with the listener
 	return near, nil

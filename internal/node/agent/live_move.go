@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -28,7 +29,7 @@ func isLiveMove(r *journal.Record) bool {
 // Artifacts serves images, checkpoints and migrating guests to other nodes, and volume files to servers.
 func (a *Agent) Artifacts() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", a.artifacts.transfers.Handler(a.mover.sendGuest, a.mover.sharedFiles))
+	mux.Handle("/", a.artifacts.transfers.Handler(a.mover.sendGuest, a.mover.describeGuest))
 	mux.Handle("/volumes/", a.Content(func(ctx context.Context) bool {
 		if a.mover.memberOf == nil {
 			return false
@@ -55,10 +56,11 @@ func (mv *mover) sendGuest(w http.ResponseWriter, r *http.Request, generation in
 	}
 	ctx, done := in.interruptible(r.Context())
 	defer done()
-	if err := transfer.BeginGuest(w, in.record().Resources); err != nil {
+	var saved engine.Saved
+	err = transfer.SendGuest(w, r, in.record().Resources, func(stream io.Writer) (err error) {
+		saved, err = mv.guests.engine.Save(ctx, in.id, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream, Omit: r.URL.Query()["has"], Hold: true})
 		return err
-	}
-	saved, err := mv.guests.engine.Save(ctx, in.id, engine.SaveSpec{Kind: engine.SaveMemory, Stream: w, Omit: r.URL.Query()["has"], Hold: true})
+	})
 	mv.metrics.saved("send", err, startedAt)
 	if err != nil {
 		return fmt.Errorf("send sandbox %s: %w", in.id, err)
@@ -68,16 +70,22 @@ func (mv *mover) sendGuest(w http.ResponseWriter, r *http.Request, generation in
 	return nil
 }
 
-// sharedFiles returns the shared files that the guest of a departed sandbox maps.
-func (mv *mover) sharedFiles(r *http.Request, generation int64) ([]string, error) {
+// describeGuest returns what the target needs to know before it requests the guest of a departed sandbox.
+func (mv *mover) describeGuest(r *http.Request, generation int64) (info transfer.GuestInfo, err error) {
 	in, err := mv.visible(r.PathValue("id"))
 	if err == nil {
 		err = mv.checkFetch(r.Context(), in, generation)
 	}
-	if e, ok := mv.guests.engine.(engine.Sharer); ok && err == nil {
-		return e.SharedFiles(in.id), nil
+	if err != nil {
+		return info, err
 	}
-	return nil, err
+	if e, ok := mv.guests.engine.(engine.Sharer); ok {
+		info.Shared = e.SharedFiles(in.id)
+	}
+	if usage, err := mv.guests.engine.Stats(r.Context(), in.id); err == nil { // the move works without it
+		info.DiskBytes = usage.DiskBytes
+	}
+	return info, nil
 }
 
 // checkFetch returns an error unless the sandbox has departed with the generation, and the caller is its target.
@@ -112,15 +120,15 @@ func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, pe
 		return 0, err
 	}
 	defer mv.guests.limiter.release()
-	stream, err := mv.artifacts.transfers.Guest(ctx, in.id, in.record().Resources, departed, peers)
+	r := in.record()
+	stream, err := mv.artifacts.transfers.Guest(ctx, &r.Sandbox, r.Source, departed, peers)
 	if err != nil {
 		return 0, err
 	}
 	defer stream.Close()
 	in.nextIncarnation()
-	r := in.record()
 	err = mv.guests.launch(ctx, in, engine.Spec{Stream: stream, StreamShared: stream.Shared, StreamVersion: r.GVisor(), Hold: true})
-	return stream.Bytes, err
+	return stream.Received.Bytes, err
 }
 
 // thawMoved thaws a frozen guest.

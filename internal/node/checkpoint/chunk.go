@@ -47,10 +47,15 @@ func (m *Manifest) IsChunked(name string) bool {
 	return m.Files[name] >= minChunked && !engine.IsShared(name)
 }
 
+// endsChunk reports whether a chunk of a size ends with its last block, which is not all zeros.
+func endsChunk(block []byte, size int64) bool {
+	return size >= minChunk && crc32.Checksum(block, crc32.MakeTable(crc32.Castagnoli))%cutEvery == 0
+}
+
 // scanChunks calls do for each chunk in the first size bytes of a file.
 func scanChunks(ctx context.Context, f *os.File, size int64, do func(Chunk) error) error {
 	var c Chunk
-	sum, table := blake3.New(), crc32.MakeTable(crc32.Castagnoli)
+	sum := blake3.New()
 	var failed error
 	cut := func() {
 		if c.Bytes > 0 && failed == nil {
@@ -71,7 +76,7 @@ func scanChunks(ctx context.Context, f *os.File, size int64, do func(Chunk) erro
 			}
 			_, _ = sum.Write(block) // never fails
 			off, c.Bytes = off+blockBytes, c.Bytes+int64(len(block))
-			if c.Bytes >= minChunk && crc32.Checksum(block, table)%cutEvery == 0 {
+			if endsChunk(block, c.Bytes) {
 				cut()
 			}
 		}

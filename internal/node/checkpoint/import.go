@@ -117,7 +117,7 @@ func (im *Import) Begin(head *Head) error {
 		im.head = head
 		return nil
 	}
-	if err := im.checkSpace(head.Manifest.Bytes - im.linkShared(&head.Manifest)); err != nil {
+	if err := im.store.CheckSpace("checkpoint "+im.id, head.Manifest.Bytes-im.linkShared(&head.Manifest)); err != nil {
 		return err
 	}
 	raw, err := json.Marshal(head)
@@ -131,18 +131,18 @@ func (im *Import) Begin(head *Head) error {
 	return nil
 }
 
-// checkSpace rejects a checkpoint that does not fit on the disk, before the disk fills up.
-func (im *Import) checkSpace(bytes int64) error {
-	if grow := im.store.GrowDisk; grow != nil {
-		grow(im.path(), bytes+spareBytes)
+// CheckSpace rejects data that does not fit on the disk, before the disk fills up. what names the data in the error.
+func (s *Store) CheckSpace(what string, bytes int64) error {
+	if grow := s.GrowDisk; grow != nil {
+		grow(s.dir, bytes+spareBytes)
 	}
 	var st unix.Statfs_t
-	if err := unix.Statfs(im.path(), &st); err != nil {
-		return fmt.Errorf("get checkpoint %s: %w", im.id, err)
+	if err := unix.Statfs(s.dir, &st); err != nil {
+		return fmt.Errorf("get %s: %w", what, err)
 	}
 	if free := int64(st.Bavail) * st.Bsize; free < bytes+spareBytes { //nolint:gosec // far below 2^63
-		return fmt.Errorf("%w: the disk has %d MiB left: checkpoint %s needs %d MiB, and %d MiB must stay free: %w", errdefs.ErrUnavailable,
-			free>>20, im.id, bytes>>20, spareBytes>>20, unix.ENOSPC)
+		return fmt.Errorf("%w: the disk has %d MiB left: %s needs %d MiB, and %d MiB must stay free: %w", errdefs.ErrUnavailable,
+			free>>20, what, bytes>>20, spareBytes>>20, unix.ENOSPC)
 	}
 	return nil
 }

@@ -36,9 +36,9 @@ type seed struct {
 	chunks map[[sumBytes]byte]Chunk
 }
 
-// openSeed hashes the seed of a file. The seed is optional, so an error leaves it with fewer chunks or none.
-func (im *Import) openSeed(ctx context.Context, name string) (s seed) {
-	held, err := im.store.Hold(im.SeedFor(name))
+// openSeed hashes a file of a checkpoint. The seed is optional, so an error leaves it with fewer chunks or none.
+func openSeed(ctx context.Context, store *Store, id, name string) (s seed) {
+	held, err := store.Hold(id)
 	if err != nil {
 		return s
 	}
@@ -72,7 +72,7 @@ func (im *Import) ReceiveChunks(ctx context.Context, index []Chunk, fetch func(m
 	if p == nil {
 		return errdefs.Conflictf("checkpoint %s: no file is pending", im.id)
 	}
-	from := im.openSeed(ctx, p.pos.File)
+	from := openSeed(ctx, im.store, im.SeedFor(p.pos.File), p.pos.File)
 	if from.ChunkedFile != nil {
 		defer from.Close()
 	}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
@@ -22,7 +21,8 @@ import (
 // prefixed with its length (4 bytes, big endian), and then the data from that position on: the rest of the image, or the frames that
 // package checkpoint describes. A body that stops before the last byte of the last file was interrupted. A departing guest is fetched with
 // GET /guests/ID?generation=NUMBER, in one piece and without resumption. The header of GET /guests/ID/shared?generation=NUMBER lists the
-// shared files that the guest maps. The stream omits those that the receiver names as has=NAME.
+// shared files that the guest maps. The stream omits those that the receiver names as has=NAME. A POST in place of the GET takes
+// the hints of a seed, and responds with a delta.
 //
 // GET /images/DIGEST/index responds with the same header and the image's index. POST /images/DIGEST/ranges takes a list of offsets and
 // lengths (8 bytes each, big endian), and responds with the header and those ranges. Nodes before 0.3 respond to both with status 404.
@@ -48,9 +48,9 @@ var statuses = []struct {
 }
 
 // Handler serves this node's images and checkpoints to other nodes that know their names, which they get from the server. guest streams the
-// guest of the departing sandbox {id} with the given generation, after calling BeginGuest. shared returns its shared files.
+// guest of the departing sandbox {id} with the given generation, with SendGuest. describe precedes it.
 func (t *Transfers) Handler(
-	guest func(w http.ResponseWriter, r *http.Request, generation int64) error, shared func(r *http.Request, generation int64) ([]string, error),
+	guest func(w http.ResponseWriter, r *http.Request, generation int64) error, describe func(r *http.Request, generation int64) (GuestInfo, error),
 ) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(pattern string, send func(w http.ResponseWriter, r *http.Request) error) {
@@ -79,12 +79,13 @@ func (t *Transfers) Handler(
 	serve("GET /checkpoints/{id}", "from", t.sendCheckpoint)
 	serve("GET /sentries/{key}", "from", t.sendSentry)
 	serve("GET /guests/{id}", "generation", guest)
+	serve("POST /guests/{id}", "generation", guest)
 	serve("GET /guests/{id}/shared", "generation", func(w http.ResponseWriter, r *http.Request, generation int64) error {
-		names, err := shared(r, generation)
+		info, err := describe(r, generation)
 		if err != nil {
 			return err
 		}
-		return writeHead(w, sharedHead{names})
+		return writeHead(w, info)
 	})
 	return mux
 }
@@ -215,15 +216,6 @@ func (t *Transfers) sendCheckpoint(w http.ResponseWriter, r *http.Request, from 
 		return err
 	}
 	return held.SendFrom(r.Context(), w, first, from)
-}
-
-// BeginGuest sends the header of a guest stream, so that the receiver can start before there is data. The receiver reads nothing while it
-// decodes the guest's state, which takes longer with a larger guest.
-func BeginGuest(w http.ResponseWriter, size types.Resources) error {
-	if out, ok := w.(*stallWriter); ok {
-		out.timeout = size.SaveTimeout(stallTimeout)
-	}
-	return errors.Join(writeHead(w, struct{}{}), http.NewResponseController(w).Flush())
 }
 
 func writeHead(w io.Writer, head any) error {

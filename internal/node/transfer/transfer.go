@@ -64,6 +64,8 @@ type Checkpoints interface {
 	Get(id string) (checkpoint.Manifest, error)
 	Hold(id string) (*checkpoint.Held, error)
 	HoldShared(name string) *checkpoint.Held
+	CheckSpace(what string, bytes int64) error
+	NewDeltaReader(ctx context.Context, id types.SandboxID, startedFrom string) *checkpoint.DeltaReader
 	Import(id string) (*checkpoint.Import, error)
 	Sweep(ctx context.Context) error
 }
