@@ -181,6 +181,9 @@ func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source
 
 // prefetch fetches the image on the first target that can get it, and drops the targets before that one.
 func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
+	if len(mg.cluster.Nodes.Holders(t.Sandbox.ImageDigest)) == 0 {
+		return nil // its build was deleted, so the target gets the image from the source, with the sandbox
+	}
 	var last error
 	for len(t.targets) > 0 {
 		err := mg.cluster.Fetch(ctx, t.targets[0], &agentv1.FetchRequest{ImageDigest: t.Sandbox.ImageDigest, TemplateId: string(t.Sandbox.TemplateID)})

@@ -115,3 +115,15 @@ type slowFetcher struct {
 func (n slowFetcher) Fetch(context.Context, *agentv1.FetchRequest) (*agentv1.FetchResponse, error) {
 	return &agentv1.FetchResponse{}, n.during()
 }
+
+// TestMoveAfterTemplateIsDeleted moves a sandbox whose image no node stores for a template.
+func TestMoveAfterTemplateIsDeleted(t *testing.T) {
+	c, second := servertest.NewCluster(t, nil), servertest.NewNode("bbbbbb")
+	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
+	second.SetImages()
+	c.Join(t, second)
+	c.Cluster.Nodes.SetImage(c.Node.ID, box.ImageDigest, false) // as the deletion does
+	if _, err := c.Migration.Move(t.Context(), box.ID); err != nil {
+		t.Error(err)
+	}
+}
