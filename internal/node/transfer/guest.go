@@ -36,10 +36,13 @@ type GuestStream struct {
 	held   []*checkpoint.Held
 	delta  *checkpoint.DeltaReader
 	body   io.Closer
+	// unreserve releases the disk space that the stream has reserved.
+	unreserve func()
 }
 
 // Close ends the request.
 func (s *GuestStream) Close() {
+	s.unreserve()
 	if s.body != nil {
 		_ = s.body.Close() // read-only
 	}
@@ -63,8 +66,11 @@ func (t *Transfers) Guest(ctx context.Context, box *types.Sandbox, startedFrom s
 	if err != nil && !isNotFound(err) { // nodes before 0.3 lack the route
 		return nil, fmt.Errorf("get the guest from %s: %w", p, err)
 	}
-	if info.DiskBytes > 0 {
-		if err := t.cfg.Checkpoints.CheckSpace("the sandbox", min(info.DiskBytes, box.Resources.DiskBytes)); err != nil {
+	need := max(0, min(info.DiskBytes, box.Resources.DiskBytes))
+	s.unreserve = func() { t.incoming.Add(-need) }
+	if need > 0 {
+		if err := t.cfg.Checkpoints.CheckSpace("the data of incoming sandboxes", t.incoming.Add(need)); err != nil {
+			s.Close()
 			return nil, err
 		}
 		s.delta = t.cfg.Checkpoints.NewDeltaReader(ctx, box.ID, startedFrom)

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -94,6 +95,9 @@ type Transfers struct {
 	log      *slog.Logger
 	inFlight flight.Group[string, int64] // transfers in flight; the value is the bytes transferred
 	unseeded unseeded
+
+	// incoming is the disk space in bytes that the open guest streams need.
+	incoming atomic.Int64
 }
 
 // New returns Transfers of a node.
