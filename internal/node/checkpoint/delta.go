@@ -139,7 +139,7 @@ func (d *DeltaWriter) Flush() error {
 	if sum := blake3.Sum256(data); d.hints[string(sum[:hintBytes])] {
 		data, length = sum[:], 0
 	}
-	err := binary.Write(d.to, binary.BigEndian, uint32(length)) //nolint:gosec // at most maxChunk
+	err := binary.Write(d.to, binary.BigEndian, uint32(length))
 	if err == nil {
 		_, err = d.to.Write(data)
 	}

@@ -59,9 +59,9 @@ func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox
 	return mg.move(ctx, id, false)
 }
 
-// MoveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
+// moveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
 // or resumed the sandbox. Errors: those of Move.
-func (mg *Migrator) MoveForResume(ctx context.Context, id types.SandboxID, from types.NodeID) error {
+func (mg *Migrator) moveForResume(ctx context.Context, id types.SandboxID, from types.NodeID) error {
 	release, err := mg.cluster.Locks.Acquire(ctx, id)
 	if err != nil {
 		return err

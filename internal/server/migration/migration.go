@@ -28,9 +28,11 @@ type Migrator struct {
 	Replication *Replication
 }
 
-// New returns a Migrator for a cluster.
+// New returns a Migrator for a cluster, and lets ctl use it.
 func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager) *Migrator {
-	return &Migrator{cluster: cl, templates: cat, sandboxes: ctl, Replication: newCopies()}
+	mg := &Migrator{cluster: cl, templates: cat, sandboxes: ctl, Replication: newCopies()}
+	ctl.MoveForResume = mg.moveForResume
+	return mg
 }
 
 // Run runs the replication and reconcile loops until ctx is done.

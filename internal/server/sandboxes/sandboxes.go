@@ -30,7 +30,7 @@ type Manager struct {
 	pins      Pins
 	newPins   pinCounts
 
-	// MoveForResume moves a paused sandbox to a node that can run it. Set it before the first use.
+	// MoveForResume moves a paused sandbox to a node that can run it. migration.New sets it.
 	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID) error
 
 	saving saving
