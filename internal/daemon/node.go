@@ -190,7 +190,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	}
 	sentries := sentry.NewStore(d.path("node", "bin"), exe)
 	eng, err := gvisor.New(gvisor.Config{
-		ExePath: exe, Sentries: sentries, KVM: d.cfg.GVisorKVM,
+		ExePath: exe, Sentries: sentries, KVM: d.cfg.GVisorKVM, ReleaseSpace: d.disk.spare.release,
 		Root: d.path("node", "gvisor"), CgroupParent: "cloister-" + string(id), MemoryBudgetBytes: memory, Logger: d.log,
 	})
 	if err != nil {

@@ -29,6 +29,8 @@ type Shape struct {
 	Programs []string
 	// Disk is the size of each host's data disk, such as 2G. If it is empty, hosts use the test host's disk.
 	Disk string
+	// XFS formats those disks as XFS instead of ext4.
+	XFS bool
 	// Program is the binary that the hosts run. Empty means the binary under test.
 	Program string
 }
@@ -50,7 +52,7 @@ func NewCluster(tb testing.TB, s Shape) *Cluster {
 	tb.Helper()
 	tree := Tree(tb, s.Programs...)
 	c := &Cluster{Lab: NewLab(tb), tb: tb, flags: append([]string{"--base-sources", "dir:" + tree}, s.Flags...)}
-	c.Lab.disk, c.Lab.program = s.Disk, s.Program
+	c.Lab.disk, c.Lab.xfs, c.Lab.program = s.Disk, s.XFS, s.Program
 	c.Server = c.Lab.Machine("server")
 	c.Servers = []*Machine{c.Server}
 	role := "server"

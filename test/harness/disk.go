@@ -18,22 +18,24 @@ import (
 // deleted with the host.
 func (m *Machine) disk(size string) {
 	m.lab.tb.Helper()
-	mountDisk(m.lab.tb, m.Dir, m.DataDir(), size)
+	mountDisk(m.lab.tb, m.Dir, m.DataDir(), size, m.lab.xfs)
 }
 
 // UseDisk puts the data directory on a new, sparse ext4 file system. Call it before the first start.
 func (d *Daemon) UseDisk(size string) {
 	d.tb.Helper()
-	mountDisk(d.tb, d.Dir, d.DataDir(), size)
+	mountDisk(d.tb, d.Dir, d.DataDir(), size, false)
 }
 
-func mountDisk(tb testing.TB, dir, at, size string) {
+func mountDisk(tb testing.TB, dir, at, size string, xfs bool) {
 	tb.Helper()
 	image := filepath.Join(dir, "disk.img")
 	err := os.MkdirAll(at, 0o700)
-	for _, args := range [][]string{
-		{"truncate", "-s", size, image}, {"mkfs.ext4", "-q", "-F", "-m", "0", image}, {"mount", "-o", "loop,noinit_itable", image, at},
-	} {
+	format, options := []string{"mkfs.ext4", "-q", "-F", "-m", "0", image}, "loop,noinit_itable"
+	if xfs {
+		format, options = []string{"mkfs.xfs", "-q", "-f", image}, "loop"
+	}
+	for _, args := range [][]string{{"truncate", "-s", size, image}, format, {"mount", "-o", options, image, at}} {
 		if err == nil {
 			err = command(args...)
 		}

@@ -49,6 +49,7 @@ type Lab struct {
 	next   byte
 	// disk is the size of each host's own disk. If it is empty, hosts use the test host's disk.
 	disk string
+	xfs  bool
 	// program is the binary that the hosts run. Empty means the binary under test.
 	program string
 	// share is the directory that Share returns.

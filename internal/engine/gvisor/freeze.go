@@ -67,13 +67,13 @@ func (e *Engine) freeze(ctx context.Context, g *guest) error {
 	if err != nil || still {
 		return err
 	}
-	if err := g.recordFreezeState(stateUnknown); err != nil {
+	if err := e.recordFreezeState(g, stateUnknown); err != nil {
 		return err
 	}
 	if err := e.call(ctx, g, runscboot.ContMgrPause, nil); err != nil {
 		return err
 	}
-	return g.recordFreezeState(stateFrozen)
+	return e.recordFreezeState(g, stateFrozen)
 }
 
 // thaw resumes a guest if it is frozen.
@@ -85,13 +85,13 @@ func (e *Engine) thaw(ctx context.Context, g *guest) error {
 	if err := e.expireSave(ctx, g); err != nil {
 		return err
 	}
-	if err := g.recordFreezeState(stateUnknown); err != nil {
+	if err := e.recordFreezeState(g, stateUnknown); err != nil {
 		return err
 	}
 	if err := e.call(ctx, g, runscboot.ContMgrResume, nil); err != nil {
 		return err
 	}
-	return g.recordFreezeState("")
+	return e.recordFreezeState(g, "")
 }
 
 // isFrozen reports whether the guest is frozen. If the recorded state is "unsure", it queries the sentry.
@@ -115,9 +115,9 @@ func (e *Engine) isFrozen(ctx context.Context, g *guest) (bool, error) {
 		}
 	}
 	if !frozen {
-		return false, g.recordFreezeState("")
+		return false, e.recordFreezeState(g, "")
 	}
-	return true, g.recordFreezeState(stateFrozen)
+	return true, e.recordFreezeState(g, stateFrozen)
 }
 
 // inferFrozen is for sentries of earlier releases, which lack callIsPaused. It pauses and resumes the guest once, which completes any pause
@@ -169,7 +169,16 @@ func allStopped(stacks []byte) bool {
 }
 
 // recordFreezeState records the guest's freeze state. An empty text means that it is running.
-func (g *guest) recordFreezeState(text string) error {
+func (e *Engine) recordFreezeState(g *guest, text string) error {
+	err := g.writeFreezeState(text)
+	if diskFull(err) && e.cfg.ReleaseSpace != nil {
+		e.cfg.ReleaseSpace()
+		return g.writeFreezeState(text)
+	}
+	return err
+}
+
+func (g *guest) writeFreezeState(text string) error {
 	path := filepath.Join(g.bundle, freezeStateFile)
 	var err error
 	if text == "" {

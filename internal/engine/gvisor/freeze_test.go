@@ -88,7 +88,7 @@ func TestUnknownFreezeState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := g.recordFreezeState(stateUnknown); err != nil {
+	if err := g.writeFreezeState(stateUnknown); err != nil {
 		t.Fatal(err)
 	}
 	if still, err := e.isFrozen(testContext(t), g); err != nil || still {
@@ -109,14 +109,14 @@ func TestUnknownFreezeState(t *testing.T) {
 	if err := e.freeze(testContext(t), g); err != nil {
 		t.Fatal(err)
 	}
-	if err := g.recordFreezeState(stateUnknown); err != nil {
+	if err := g.writeFreezeState(stateUnknown); err != nil {
 		t.Fatal(err)
 	}
 	if still, err := e.isFrozen(testContext(t), g); err != nil || !still {
 		t.Fatalf("a frozen guest: got %t, %v", still, err)
 	}
 	wantPaused(true)
-	if err := g.recordFreezeState(stateUnknown); err != nil {
+	if err := g.writeFreezeState(stateUnknown); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.open(t).Thaw(testContext(t), s.ID); err != nil {
