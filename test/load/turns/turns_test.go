@@ -28,6 +28,7 @@ var (
 	creates = flag.Int("creates", 200, "how many sandboxes a daemon has made that is old")
 	base    = flag.String("baseline", "", "`binary` to compare this version with; default: the oldest release")
 	source  = flag.String("source", "debian:bookworm", "`source` of the measured template, as in base-sources; the tiers loaded and work use its pandas")
+	extra   = flag.String("settings", "", "`flags` of this version's daemon; the harness disables standing-guests")
 	within  = flag.Duration("within", time.Hour, "after which time it is old all the same")
 )
 
@@ -41,9 +42,9 @@ type runner struct {
 	took   map[string][]float64 // samples by metric
 }
 
-func newRunner(b *testing.B, name, program string) *runner {
+func newRunner(b *testing.B, name, program string, flags ...string) *runner {
 	b.Helper()
-	d := harness.New(b, "--base-sources="+*source, "--log-level", "info")
+	d := harness.New(b, append([]string{"--base-sources=" + *source, "--log-level", "info"}, flags...)...)
 	b.Cleanup(func() { d.Use(harness.Binary(b)) }) // this version also purges what an older one created
 	d.Use(program)
 	d.Up()
@@ -97,7 +98,7 @@ func BenchmarkVersions(b *testing.B) {
 	if *base == "" {
 		*base = harness.Released(b)
 	}
-	before, now := newRunner(b, "released", *base), newRunner(b, "now", harness.Binary(b))
+	before, now := newRunner(b, "released", *base), newRunner(b, "now", harness.Binary(b), strings.Fields(*extra)...)
 	for b.Loop() {
 		compare(b, strings.Split(*tiers, ","), before, now)
 	}
