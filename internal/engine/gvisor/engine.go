@@ -48,7 +48,7 @@ type Config struct {
 	// KVM boots guests on gVisor's KVM platform. A restored guest always has the platform of its checkpoint.
 	KVM bool
 	// ReleaseSpace, if set, frees the space for a small file when the disk of Root is full.
-	ReleaseSpace func()
+	ReleaseSpace func() `json:"-"`
 	// Logger receives the engine's warnings, and gVisor's messages at debug level. Nil discards them.
 	Logger *slog.Logger
 }
