@@ -62,6 +62,25 @@ func (a *Agent) RemoveTemplate(ctx context.Context, req *agentv1.RemoveTemplateR
 	return &agentv1.RemoveTemplateResponse{}, nil
 }
 
+// ListTemplateImages returns the images that the node stores for templates.
+func (a *Agent) ListTemplateImages(ctx context.Context, _ *agentv1.ListTemplateImagesRequest) (*agentv1.ListTemplateImagesResponse, error) {
+	known, err := a.journal.Images(ctx)
+	if err != nil {
+		return nil, wire.ToConnectError(fmt.Errorf("list the images of templates: %w", err))
+	}
+	resp := &agentv1.ListTemplateImagesResponse{}
+	for _, im := range known {
+		var ids []string
+		for _, id := range im.Templates {
+			ids = append(ids, string(id))
+		}
+		if len(ids) > 0 {
+			resp.Images = append(resp.Images, &agentv1.TemplateImage{Digest: im.Digest, TemplateIds: ids})
+		}
+	}
+	return resp, nil
+}
+
 // imageUsed reports whether a sandbox, a checkpoint or a build needs an image.
 func (ar *artifacts) imageUsed(digest string) bool {
 	if ar.held.Held(digest) {

@@ -157,6 +157,10 @@ func TestRemoveTemplate(t *testing.T) {
 			synctest.Wait() // the reconcile loop can be the one that deletes the image
 		}
 		remove("t1")
+		list, err := n.ListTemplateImages(t.Context(), nil)
+		if ims := list.GetImages(); len(ims) != 1 || strings.Join(ims[0].GetTemplateIds(), " ") != "t2" {
+			t.Errorf("listed: %v, %v", ims, err)
+		}
 		if _, err := m.images.Path(digestOf("same")); err != nil {
 			t.Errorf("image that another template uses: %v", err)
 		}

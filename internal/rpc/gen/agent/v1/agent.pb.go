@@ -2306,7 +2306,9 @@ type Parcel struct {
 	Running bool `protobuf:"varint,8,opt,name=running,proto3" json:"running,omitempty"`
 	// The remaining timeout when the source node responded. It is relative because node clocks may differ. Unset if the sandbox has no
 	// timeout or is not to run.
-	Left          *durationpb.Duration `protobuf:"bytes,9,opt,name=left,proto3" json:"left,omitempty"`
+	Left *durationpb.Duration `protobuf:"bytes,9,opt,name=left,proto3" json:"left,omitempty"`
+	// As in the node's own record. Nodes before 0.3 send none.
+	Ancestors     []string `protobuf:"bytes,10,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2400,6 +2402,13 @@ func (x *Parcel) GetRunning() bool {
 func (x *Parcel) GetLeft() *durationpb.Duration {
 	if x != nil {
 		return x.Left
+	}
+	return nil
+}
+
+func (x *Parcel) GetAncestors() []string {
+	if x != nil {
+		return x.Ancestors
 	}
 	return nil
 }
@@ -7205,6 +7214,139 @@ func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
 	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
+type ListTemplateImagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTemplateImagesRequest) Reset() {
+	*x = ListTemplateImagesRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTemplateImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTemplateImagesRequest) ProtoMessage() {}
+
+func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
+func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+}
+
+type ListTemplateImagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Images        []*TemplateImage       `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTemplateImagesResponse) Reset() {
+	*x = ListTemplateImagesResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTemplateImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTemplateImagesResponse) ProtoMessage() {}
+
+func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
+func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+// An image, and the templates for which a node stores it.
+type TemplateImage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	TemplateIds   []string               `protobuf:"bytes,2,rep,name=template_ids,json=templateIds,proto3" json:"template_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TemplateImage) Reset() {
+	*x = TemplateImage{}
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TemplateImage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TemplateImage) ProtoMessage() {}
+
+func (x *TemplateImage) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
+func (*TemplateImage) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+}
+
+func (x *TemplateImage) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *TemplateImage) GetTemplateIds() []string {
+	if x != nil {
+		return x.TemplateIds
+	}
+	return nil
+}
+
 type ListUnusedImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -7213,7 +7355,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7225,7 +7367,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7238,7 +7380,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 type ListUnusedImagesResponse struct {
@@ -7251,7 +7393,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7405,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7418,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -7303,7 +7445,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7315,7 +7457,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7328,7 +7470,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -7377,7 +7519,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7389,7 +7531,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7402,7 +7544,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -7432,7 +7574,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7444,7 +7586,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7457,7 +7599,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -7489,7 +7631,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7501,7 +7643,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7514,7 +7656,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 type ListImageCopiesRequest struct {
@@ -7525,7 +7667,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7537,7 +7679,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7550,7 +7692,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 type ListImageCopiesResponse struct {
@@ -7563,7 +7705,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7575,7 +7717,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7588,7 +7730,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -7607,7 +7749,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7619,7 +7761,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7632,7 +7774,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -7650,7 +7792,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7804,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7817,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 type Load struct {
@@ -7699,7 +7841,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7711,7 +7853,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7724,7 +7866,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7965,7 +8107,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"0\n" +
 	"\rStoreResponse\x12\x1f\n" +
 	"\vmoved_bytes\x18\x01 \x01(\x03R\n" +
-	"movedBytes\"\xe2\x02\n" +
+	"movedBytes\"\x80\x03\n" +
 	"\x06Parcel\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12!\n" +
 	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\x124\n" +
@@ -7977,7 +8119,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x06 \x01(\tR\x0eidempotencyKey\x12\x16\n" +
 	"\x06source\x18\a \x01(\tR\x06source\x12\x18\n" +
 	"\arunning\x18\b \x01(\bR\arunning\x12-\n" +
-	"\x04left\x18\t \x01(\v2\x19.google.protobuf.DurationR\x04left\"\x9d\x01\n" +
+	"\x04left\x18\t \x01(\v2\x19.google.protobuf.DurationR\x04left\x12\x1c\n" +
+	"\tancestors\x18\n" +
+	" \x03(\tR\tancestors\"\x9d\x01\n" +
 	"\rDepartRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
 	"\x05grace\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x125\n" +
@@ -8423,7 +8567,13 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12!\n" +
 	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\x18\n" +
-	"\x16RemoveTemplateResponse\"\x19\n" +
+	"\x16RemoveTemplateResponse\"\x1b\n" +
+	"\x19ListTemplateImagesRequest\"M\n" +
+	"\x1aListTemplateImagesResponse\x12/\n" +
+	"\x06images\x18\x01 \x03(\v2\x17.agent.v1.TemplateImageR\x06images\"J\n" +
+	"\rTemplateImage\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12!\n" +
+	"\ftemplate_ids\x18\x02 \x03(\tR\vtemplateIds\"\x19\n" +
 	"\x17ListUnusedImagesRequest\"?\n" +
 	"\x18ListUnusedImagesResponse\x12#\n" +
 	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\"\xab\x01\n" +
@@ -8488,7 +8638,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xc6\x18\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xa7\x19\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -8506,7 +8656,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vCancelBuild\x12\x1c.agent.v1.CancelBuildRequest\x1a\x1d.agent.v1.CancelBuildResponse\x12>\n" +
 	"\aPutFile\x12\x18.agent.v1.PutFileRequest\x1a\x19.agent.v1.PutFileResponse\x125\n" +
 	"\x04Push\x12\x15.agent.v1.PushRequest\x1a\x16.agent.v1.PushResponse\x12S\n" +
-	"\x0eRemoveTemplate\x12\x1f.agent.v1.RemoveTemplateRequest\x1a .agent.v1.RemoveTemplateResponse\x12Y\n" +
+	"\x0eRemoveTemplate\x12\x1f.agent.v1.RemoveTemplateRequest\x1a .agent.v1.RemoveTemplateResponse\x12_\n" +
+	"\x12ListTemplateImages\x12#.agent.v1.ListTemplateImagesRequest\x1a$.agent.v1.ListTemplateImagesResponse\x12Y\n" +
 	"\x10ListUnusedImages\x12!.agent.v1.ListUnusedImagesRequest\x1a\".agent.v1.ListUnusedImagesResponse\x12G\n" +
 	"\n" +
 	"EvictImage\x12\x1b.agent.v1.EvictImageRequest\x1a\x1c.agent.v1.EvictImageResponse\x12S\n" +
@@ -8550,7 +8701,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -8656,40 +8807,43 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*GetBuildResponse)(nil),             // 101: agent.v1.GetBuildResponse
 	(*RemoveTemplateRequest)(nil),        // 102: agent.v1.RemoveTemplateRequest
 	(*RemoveTemplateResponse)(nil),       // 103: agent.v1.RemoveTemplateResponse
-	(*ListUnusedImagesRequest)(nil),      // 104: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 105: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 106: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 107: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 108: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 109: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 110: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 111: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 112: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 113: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 114: agent.v1.Load
-	nil,                                  // 115: agent.v1.Storage.ParametersEntry
-	nil,                                  // 116: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 117: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 118: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 119: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 120: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 121: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 122: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 123: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 124: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 125: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 126: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 127: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 128: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 129: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 130: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 131: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 132: google.protobuf.Duration
+	(*ListTemplateImagesRequest)(nil),    // 104: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 105: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 106: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 107: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 108: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 109: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 110: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 111: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 112: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 113: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 114: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 115: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 116: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 117: agent.v1.Load
+	nil,                                  // 118: agent.v1.Storage.ParametersEntry
+	nil,                                  // 119: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 120: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 121: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 122: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 123: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 124: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 125: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 126: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 127: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 128: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 129: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 130: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 131: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 132: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 133: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 134: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 135: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	131, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	132, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	134, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	135, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8698,216 +8852,219 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	115, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	118, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	131, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	134, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	132, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	135, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	116, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	119, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	120, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	132, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	132, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	132, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	135, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	135, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	135, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	114, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	117, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	118, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	121, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	117, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	117, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
 	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	114, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	117, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	117, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	131, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	134, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	119, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	122, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	132, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	117, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	135, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	117, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	117, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	120, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	123, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	121, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	124, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	122, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	131, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	131, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	131, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	125, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	134, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	134, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	134, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	131, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	134, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	132, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	132, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	135, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	135, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	123, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	124, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	132, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	126, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	127, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	135, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	125, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	128, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	114, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	117, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	132, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	135, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	126, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	129, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
 	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	131, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	131, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	134, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	134, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
 	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	131, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	131, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	131, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	134, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	134, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	134, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
 	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	131, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	131, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	127, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	134, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	134, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	130, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
 	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
 	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
 	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	128, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	131, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
 	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	129, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	132, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	132, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	135, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
 	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
 	49,  // 121: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	70,  // 122: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
 	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	31,  // 124: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	130, // 125: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	70,  // 126: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 127: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 128: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 129: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 130: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 131: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 132: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 133: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 134: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 135: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 136: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 137: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 138: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 139: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 140: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 141: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 142: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 143: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	104, // 144: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	106, // 145: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	108, // 146: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	110, // 147: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	112, // 148: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	68,  // 149: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 150: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 151: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 152: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 153: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 154: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 155: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 156: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 157: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 158: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 159: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 160: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 161: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 162: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 163: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 164: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 165: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 166: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 167: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 168: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 169: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 170: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 171: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 172: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 173: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 174: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 175: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 176: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 177: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 178: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 179: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 180: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 181: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 182: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 183: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 184: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 185: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 186: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 187: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	105, // 188: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	107, // 189: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	109, // 190: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	111, // 191: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	113, // 192: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	69,  // 193: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 194: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 195: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 196: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 197: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 198: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 199: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 200: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 201: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 202: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 203: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 204: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 205: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 206: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 207: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 208: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 209: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 210: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 211: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 212: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 213: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 214: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 215: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	172, // [172:216] is the sub-list for method output_type
-	128, // [128:172] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	106, // 124: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	31,  // 125: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	133, // 126: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	70,  // 127: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	70,  // 128: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	74,  // 129: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 130: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 131: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 132: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 133: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 134: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 135: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 136: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 137: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 138: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 139: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 140: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 141: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 142: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 143: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 144: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	104, // 145: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	107, // 146: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	109, // 147: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	111, // 148: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	113, // 149: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	115, // 150: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	68,  // 151: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 152: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 153: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 154: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 155: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 156: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 157: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 158: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 159: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 160: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 161: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 162: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 163: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 164: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 165: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 166: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 167: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 168: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 169: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 170: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 171: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 172: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 173: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 174: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 175: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 176: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 177: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 178: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 179: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 180: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 181: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 182: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 183: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 184: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 185: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 186: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 187: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 188: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 189: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	105, // 190: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	108, // 191: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	110, // 192: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	112, // 193: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	114, // 194: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	116, // 195: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	69,  // 196: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 197: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 198: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 199: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 200: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 201: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 202: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 203: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 204: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 205: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 206: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 207: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 208: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 209: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 210: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 211: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 212: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 213: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 214: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 215: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 216: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 217: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 218: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	174, // [174:219] is the sub-list for method output_type
+	129, // [129:174] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -8922,7 +9079,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   128,
+			NumMessages:   131,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

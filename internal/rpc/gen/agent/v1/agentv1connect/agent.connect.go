@@ -70,6 +70,9 @@ const (
 	// AgentServiceRemoveTemplateProcedure is the fully-qualified name of the AgentService's
 	// RemoveTemplate RPC.
 	AgentServiceRemoveTemplateProcedure = "/agent.v1.AgentService/RemoveTemplate"
+	// AgentServiceListTemplateImagesProcedure is the fully-qualified name of the AgentService's
+	// ListTemplateImages RPC.
+	AgentServiceListTemplateImagesProcedure = "/agent.v1.AgentService/ListTemplateImages"
 	// AgentServiceListUnusedImagesProcedure is the fully-qualified name of the AgentService's
 	// ListUnusedImages RPC.
 	AgentServiceListUnusedImagesProcedure = "/agent.v1.AgentService/ListUnusedImages"
@@ -173,6 +176,8 @@ type AgentServiceClient interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
+	// ListTemplateImages returns the references that RemoveTemplate drops. Nodes before 0.3 return UNIMPLEMENTED.
+	ListTemplateImages(context.Context, *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error)
 	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
 	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
@@ -345,6 +350,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+AgentServiceRemoveTemplateProcedure,
 			connect.WithSchema(agentServiceMethods.ByName("RemoveTemplate")),
+			connect.WithClientOptions(opts...),
+		),
+		listTemplateImages: connect.NewClient[v1.ListTemplateImagesRequest, v1.ListTemplateImagesResponse](
+			httpClient,
+			baseURL+AgentServiceListTemplateImagesProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("ListTemplateImages")),
 			connect.WithClientOptions(opts...),
 		),
 		listUnusedImages: connect.NewClient[v1.ListUnusedImagesRequest, v1.ListUnusedImagesResponse](
@@ -536,6 +547,7 @@ type agentServiceClient struct {
 	putFile              *connect.Client[v1.PutFileRequest, v1.PutFileResponse]
 	push                 *connect.Client[v1.PushRequest, v1.PushResponse]
 	removeTemplate       *connect.Client[v1.RemoveTemplateRequest, v1.RemoveTemplateResponse]
+	listTemplateImages   *connect.Client[v1.ListTemplateImagesRequest, v1.ListTemplateImagesResponse]
 	listUnusedImages     *connect.Client[v1.ListUnusedImagesRequest, v1.ListUnusedImagesResponse]
 	evictImage           *connect.Client[v1.EvictImageRequest, v1.EvictImageResponse]
 	storeImageCopy       *connect.Client[v1.StoreImageCopyRequest, v1.StoreImageCopyResponse]
@@ -704,6 +716,15 @@ func (c *agentServiceClient) Push(ctx context.Context, req *v1.PushRequest) (*v1
 // RemoveTemplate calls agent.v1.AgentService.RemoveTemplate.
 func (c *agentServiceClient) RemoveTemplate(ctx context.Context, req *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error) {
 	response, err := c.removeTemplate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListTemplateImages calls agent.v1.AgentService.ListTemplateImages.
+func (c *agentServiceClient) ListTemplateImages(ctx context.Context, req *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error) {
+	response, err := c.listTemplateImages.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -993,6 +1014,8 @@ type AgentServiceHandler interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
+	// ListTemplateImages returns the references that RemoveTemplate drops. Nodes before 0.3 return UNIMPLEMENTED.
+	ListTemplateImages(context.Context, *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error)
 	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
 	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
@@ -1161,6 +1184,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		AgentServiceRemoveTemplateProcedure,
 		svc.RemoveTemplate,
 		connect.WithSchema(agentServiceMethods.ByName("RemoveTemplate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceListTemplateImagesHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceListTemplateImagesProcedure,
+		svc.ListTemplateImages,
+		connect.WithSchema(agentServiceMethods.ByName("ListTemplateImages")),
 		connect.WithHandlerOptions(opts...),
 	)
 	agentServiceListUnusedImagesHandler := connect.NewUnaryHandlerSimple(
@@ -1365,6 +1394,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServicePushHandler.ServeHTTP(w, r)
 		case AgentServiceRemoveTemplateProcedure:
 			agentServiceRemoveTemplateHandler.ServeHTTP(w, r)
+		case AgentServiceListTemplateImagesProcedure:
+			agentServiceListTemplateImagesHandler.ServeHTTP(w, r)
 		case AgentServiceListUnusedImagesProcedure:
 			agentServiceListUnusedImagesHandler.ServeHTTP(w, r)
 		case AgentServiceEvictImageProcedure:
@@ -1492,6 +1523,10 @@ func (UnimplementedAgentServiceHandler) Push(context.Context, *v1.PushRequest) (
 
 func (UnimplementedAgentServiceHandler) RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.RemoveTemplate is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) ListTemplateImages(context.Context, *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ListTemplateImages is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error) {
