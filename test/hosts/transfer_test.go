@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/johannesboyne/gofakes3"
@@ -39,6 +40,37 @@ func loggedBytes(t *testing.T, message string, n int, hosts ...*harness.Machine)
 func TestTransfersSendOnlyChanges(t *testing.T) {
 	t.Run("pauses", transferPauses)
 	t.Run("moves", transferMoves)
+	t.Run("forks", transferForks)
+}
+
+// transferForks copies and moves forks to a node and a bucket that have only a relative.
+func transferForks(t *testing.T) {
+	const at, files, changes = "10.99.0.13:9000", 128 << 20, 40 << 20 // the fourth host has the bucket
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Flags: []string{
+		"--s3-endpoint", "http://" + at, "--s3-bucket", "kept", "--s3-access-key", "key", "--s3-secret-key", "secret",
+	}})
+	c.ServeBucket(at)
+	parent := sandboxOn(t, c, c.Nodes[0]).ID
+	mustRun(t, c.Server, "sandbox", "exec", parent, fmt.Sprintf("head -c %d /dev/urandom >large; sha256sum large >sums", files))
+	forks := strings.Fields(mustRun(t, c.Server, "sandbox", "fork", parent, "--count", "2"))
+	for i, id := range []string{parent, forks[0]} {
+		mustRun(t, c.Server, "sandbox", "pause", id)
+		for _, message := range []string{"checkpoint fetched", "checkpoint stored"} {
+			if n := loggedBytes(t, message, i+1, c.Nodes...); id != parent && n > changes {
+				t.Errorf("the fork's %s with %d bytes", message, n)
+			}
+		}
+		awaitReplicas(t, c, id, 2)
+	}
+	mustRun(t, c.Server, "sandbox", "kill", parent)
+	mustRun(t, c.Server, "node", "drain", c.Nodes[0].Name)
+	if n := loggedBytes(t, `sandbox received","op":"receive","sandbox_id":"`+forks[1], 1, c.Nodes[1]); n > changes {
+		t.Errorf("the move sent %d bytes", n)
+	}
+	mustRun(t, c.Server, "sandbox", "resume", forks[0])
+	for _, id := range forks {
+		mustRun(t, c.Server, "sandbox", "exec", id, "sha256sum -c sums")
+	}
 }
 
 // transferMoves moves a running sandbox to the node with its last replica, and then between nodes that lack disk space.

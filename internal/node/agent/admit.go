@@ -19,7 +19,7 @@ func (ps *pools) newRecord(k poolKey, from *checkpoint.Manifest) journal.Record 
 			ID: types.NewSandboxID(ps.node), NodeID: ps.node, State: types.StateCreating, Generation: 1, Resources: k.Size,
 			StartedAt: now(), GuestVersion: ps.cfg.GuestVersion, ImageDigest: k.Digest,
 		},
-		Source: k.Checkpoint,
+		Source: k.Checkpoint, Ancestors: from.AncestorsOfClone(),
 	}
 	if from.Secure && from.Kind == types.CheckpointMemory {
 		r.TokenOf, r.KnownToken, r.Secure = from.SandboxID, from.AgentToken, true

@@ -51,7 +51,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 func manifestOf(r *journal.Record, kind types.CheckpointKind) checkpoint.Manifest {
 	m := checkpoint.Manifest{
 		Kind: kind, ImageDigest: r.ImageDigest, Resources: r.Resources, SandboxID: r.ID, Secure: r.Secure, Guest: r.Guest, CreatedAt: now(),
-		Engine: r.Engine, Project: r.Project.String(),
+		Engine: r.Engine, Project: r.Project.String(), Ancestors: r.Ancestors,
 	}
 	if kind == types.CheckpointMemory {
 		m.AgentToken = r.AgentToken

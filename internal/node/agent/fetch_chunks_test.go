@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/node/s3"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -18,12 +21,17 @@ const pagesBytes = 20 * mib
 func pagesOf(id string) string { return strings.Repeat(id, 4096) + long(pagesBytes) }
 
 func (n *node) createWithPages(id, image string) {
+	n.commitPages(id, checkpoint.Manifest{ImageDigest: image}, pagesOf(id))
+}
+
+func (n *node) commitPages(id string, m checkpoint.Manifest, pages string) {
 	st, err := n.saves.Begin(id)
 	n.m.check(err)
-	for name, content := range map[string]string{"first": id, "pages": pagesOf(id), "rest": id} {
+	for name, content := range map[string]string{"first": id, "pages": pages, "rest": id} {
 		n.m.check(os.WriteFile(filepath.Join(st.Dir(), name), []byte(content), 0o600))
 	}
-	_, err = n.saves.Commit(st, checkpoint.Manifest{Kind: types.CheckpointMemory, ImageDigest: image})
+	m.Kind, m.CreatedAt = types.CheckpointMemory, now()
+	_, err = n.saves.Commit(st, m)
 	n.m.check(err)
 }
 
@@ -88,6 +96,65 @@ func TestBucketStoresChunksOnce(t *testing.T) {
 		_, err := n.RemoveCheckpoint(t.Context(), &agentv1.RemoveCheckpointRequest{CheckpointId: id, Bucket: true})
 		m.check(err)
 	}
+	if left, err := b.List(t.Context(), ""); err != nil || len(left) > 0 {
+		t.Errorf("left in the bucket: %q, %v", left, err)
+	}
+}
+
+func TestFetchPrefersRelative(t *testing.T) {
+	n, to, w := pair(newTestHost(t), newTestHost(t), 2)
+	to.commitPages("parent", checkpoint.Manifest{ImageDigest: w.image, SandboxID: "p"}, pagesOf("parent"))
+	to.commitPages("newer", checkpoint.Manifest{ImageDigest: w.image, SandboxID: "x"}, strings.Repeat("x", pagesBytes))
+	n.commitPages("fork", checkpoint.Manifest{ImageDigest: w.image, SandboxID: "f", Ancestors: []string{"saved", "p"}}, pagesOf("fork"))
+	to.fetchPages(&agentv1.FetchRequest{CheckpointId: "fork", Peers: w.add(n)}, false)
+}
+
+// racingBucket deletes each chunk just before the sandbox "late" copies it.
+type racingBucket struct{ *s3.Bucket }
+
+func (b racingBucket) Copy(ctx context.Context, from, to string, key []byte) (err error) {
+	if strings.HasPrefix(to, "chunks/late/") {
+		err = b.Remove(ctx, from)
+	}
+	return errors.Join(err, b.Bucket.Copy(ctx, from, to, key))
+}
+
+// TestBucketCopiesChunksOfRelatives deletes each checkpoint before it reads the next one.
+func TestBucketCopiesChunksOfRelatives(t *testing.T) {
+	b, m, other := racingBucket{newBucket(t)}, newTestHost(t), newTestHost(t)
+	m.bucket, other.bucket = b, b
+	m.server.format.Store(types.CheckpointFormat)
+	n, to, w := pair(m, other, 2)
+	n.eventually("the new format", n.guests.incremental.Load)
+	keys, previous, forked := map[string][]byte{w.image: []byte("image")}, "none", []string{"saved", "parent"}
+	unstore := func() {
+		_, err := n.RemoveCheckpoint(t.Context(), &agentv1.RemoveCheckpointRequest{CheckpointId: previous, Bucket: true})
+		m.check(err)
+	}
+	for _, tt := range []struct {
+		sandbox, project string
+		ancestors        []string
+		whole            bool
+	}{
+		{"parent", "a", nil, true},
+		{"fork", "a", forked, false},
+		{"sibling", "a", forked, false},
+		{"late", "a", forked, true},
+		{"foreign", "b", forked, true},
+	} {
+		id := "pause-" + tt.sandbox + "-1-a"
+		keys[id] = []byte(id)
+		n.commitPages(id, checkpoint.Manifest{ImageDigest: w.image, SandboxID: types.SandboxID(tt.sandbox), Project: tt.project, Ancestors: tt.ancestors}, pagesOf(id))
+		resp, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id, Keys: keys})
+		if err != nil || tt.whole != (resp.GetMovedBytes() > pagesBytes/2) {
+			t.Errorf("stored %d bytes for %s: %v", resp.GetMovedBytes(), id, err)
+		}
+		unstore()
+		to.fetchPages(&agentv1.FetchRequest{CheckpointId: id, Bucket: true, Keys: keys}, true)
+		m.check(to.saves.Remove(id))
+		previous = id
+	}
+	unstore()
 	if left, err := b.List(t.Context(), ""); err != nil || len(left) > 0 {
 		t.Errorf("left in the bucket: %q, %v", left, err)
 	}

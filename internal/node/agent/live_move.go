@@ -121,7 +121,8 @@ func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, pe
 	}
 	defer mv.guests.limiter.release()
 	r := in.record()
-	stream, err := mv.artifacts.transfers.Guest(ctx, &r.Sandbox, r.Source, departed, peers)
+	box := manifestOf(&r, types.CheckpointMemory)
+	stream, err := mv.artifacts.transfers.Guest(ctx, &box, departed, peers)
 	if err != nil {
 		return 0, err
 	}

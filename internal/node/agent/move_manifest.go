@@ -33,7 +33,7 @@ func (rg *registry) moveManifestOf(in *instance) (*agentv1.Parcel, error) {
 	return &agentv1.Parcel{
 		Left: left, Sandbox: wire.SandboxToWire(&r.Sandbox), ImageDigest: r.ImageDigest, Checkpoint: saved,
 		Guest:   wire.GuestToWire(r.Guest),
-		TokenOf: string(r.TokenOf), IdempotencyKey: r.IdempotencyKey, Source: r.Source, Running: r.WasRunning,
+		TokenOf: string(r.TokenOf), IdempotencyKey: r.IdempotencyKey, Source: r.Source, Ancestors: r.Ancestors, Running: r.WasRunning,
 	}, nil
 }
 
@@ -46,7 +46,7 @@ func (mv *mover) fromMoveManifest(p *agentv1.Parcel, generation int64) (*journal
 	}
 	r := &journal.Record{
 		Sandbox: s, Guest: wire.GuestFromWire(p.GetGuest()), TokenOf: types.SandboxID(p.GetTokenOf()),
-		IdempotencyKey: p.GetIdempotencyKey(), Source: p.GetSource(), WasRunning: p.GetRunning(),
+		IdempotencyKey: p.GetIdempotencyKey(), Source: p.GetSource(), Ancestors: p.GetAncestors(), WasRunning: p.GetRunning(),
 	}
 	r.AutoPauseKind = wire.CheckpointKind(b.GetAutoPauseKind())
 	r.State, r.Received, r.Generation, r.Deadline = types.StateMigrating, true, generation, now().Add(r.Resources.SaveTimeout(moveDeadline))

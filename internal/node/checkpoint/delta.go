@@ -10,7 +10,6 @@ import (
 	"github.com/zeebo/blake3"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // A delta is a guest's stream without the chunks of the receiver's seed. Each record has a length (4 bytes, big endian) and that much data,
@@ -28,22 +27,14 @@ type DeltaReader struct {
 	record io.LimitedReader
 }
 
-// NewDeltaReader hashes the seed for a sandbox's stream: the newest of its checkpoints and the one that it started from. It returns nil if
-// the node has none.
-func (s *Store) NewDeltaReader(ctx context.Context, id types.SandboxID, startedFrom string) *DeltaReader {
-	var best Manifest
-	var file string
-	for _, m := range s.List() {
-		if m.SandboxID != id && m.ID != startedFrom || m.CreatedAt.Before(best.CreatedAt) {
-			continue
-		}
-		for name, size := range m.Files {
-			if m.IsChunked(name) && (best.ID != m.ID || size > m.Files[file]) { // the largest file has the pages
-				best, file = m, name
-			}
-		}
-	}
-	if from := openSeed(ctx, s, best.ID, file); from.ChunkedFile != nil {
+// NewDeltaReader hashes the seed for the stream of a sandbox with diskBytes of files. It returns nil if the node has none. The sandbox is
+// frozen meanwhile, so an unrelated checkpoint is no seed, and neither is a much larger one of a relative.
+func (s *Store) NewDeltaReader(ctx context.Context, of *Manifest, diskBytes int64) *DeltaReader {
+	best := s.nearest(of, func(m *Manifest) bool {
+		d := of.distance(m)
+		return m.largestChunked() != "" && (d == 0 || d < unrelated && m.Bytes <= 2*diskBytes+of.Resources.MemoryBytes)
+	})
+	if from := openSeed(ctx, s, best.ID, best.largestChunked()); from.ChunkedFile != nil {
 		return &DeltaReader{seed: from}
 	}
 	return nil

@@ -16,11 +16,7 @@ func TestDelta(t *testing.T) {
 	m := manifest()
 	m.SandboxID = "own"
 	addPages(t, s, "seed", m, old)
-	if s.NewDeltaReader(t.Context(), "other", "") != nil {
-		t.Error("the checkpoint of an unrelated sandbox is a seed")
-	}
-	s.NewDeltaReader(t.Context(), "clone", "seed").Close()
-	r := s.NewDeltaReader(t.Context(), "own", "")
+	r := s.NewDeltaReader(t.Context(), &m, 0)
 	defer r.Close()
 	decode := func(delta []byte) ([]byte, error) {
 		return io.ReadAll(&DeltaReader{seed: r.seed, From: iotest.DataErrReader(bytes.NewReader(delta))})

@@ -36,6 +36,8 @@ type Manifest struct {
 	Project string `json:"project,omitempty"`
 	// SandboxID is the saved sandbox. It is empty for a build's checkpoint.
 	SandboxID types.SandboxID `json:"sandbox_id,omitempty"`
+	// Ancestors are the checkpoints and sandboxes from which the sandbox has inherited files, nearest first.
+	Ancestors []string `json:"ancestors,omitempty"`
 	// Secure means that the guest agent requires the access token of SandboxID.
 	Secure bool `json:"secure,omitempty"`
 	// AgentToken is the guest agent's token, if it was generated for the sandbox. The saved memory contains it too.

@@ -12,21 +12,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
-// SeedFor returns the local checkpoint that probably has most of a file of the import, or "". That is the newest one of the same sandbox,
-// or else of the same project and image.
+// SeedFor returns the local checkpoint that probably has most of a file of the import, or "".
 func (im *Import) SeedFor(name string) string {
-	var best Manifest
-	wanted := &im.head.Manifest
-	for _, m := range im.store.List() {
-		if !m.IsChunked(name) || m.Project != wanted.Project || m.ImageDigest != wanted.ImageDigest {
-			continue
-		}
-		own, bestOwn := m.SandboxID == wanted.SandboxID, best.SandboxID == wanted.SandboxID
-		if best.ID == "" || own && !bestOwn || own == bestOwn && m.CreatedAt.After(best.CreatedAt) {
-			best = m
-		}
-	}
-	return best.ID
+	return im.store.nearest(&im.head.Manifest, func(m *Manifest) bool { return m.IsChunked(name) }).ID
 }
 
 // seed is a local file from which an import copies chunks.

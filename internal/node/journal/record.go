@@ -21,6 +21,8 @@ type Record struct {
 	Ready bool `json:"ready,omitempty"`
 	// Source is the checkpoint that the sandbox was started from. It is empty if the sandbox booted from its image.
 	Source string `json:"source,omitempty"`
+	// Ancestors are the checkpoints and sandboxes from which the sandbox has inherited files, nearest first.
+	Ancestors []string `json:"ancestors,omitempty"`
 	// RollingBack means that a resuming sandbox is being rolled back from the running state, so it must run again rather than stay paused.
 	RollingBack bool `json:"rewinding,omitempty"`
 	// WasRunning means that a migrating sandbox was running, and must run again when it arrives or returns.

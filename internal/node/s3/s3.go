@@ -155,6 +155,18 @@ func (b *Bucket) put(ctx context.Context, name string, r io.Reader, size int64) 
 	return nil
 }
 
+// Copy has the service copy a nonempty file that was written with key. Both names must have the same base, which ends in ContentSuffix.
+func (b *Bucket) Copy(ctx context.Context, from, to string, key []byte) error {
+	if key != nil {
+		from, to = from+sealedSuffix, to+sealedSuffix
+	}
+	_, err := b.client.CopyObject(ctx, minio.CopyDestOptions{Bucket: b.name, Object: b.key(to)}, minio.CopySrcOptions{Bucket: b.name, Object: b.key(from)})
+	if err != nil {
+		return fmt.Errorf("copy %s in bucket %s: %w", from, b.name, classifyError(ctx, err))
+	}
+	return nil
+}
+
 // Get reads a file from an offset on. It also finds an unencrypted file when key is set. It returns ErrNotFound if there is none.
 func (b *Bucket) Get(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error) {
 	if key == nil {

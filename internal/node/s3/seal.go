@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 
 	"github.com/minio/sio"
 
@@ -20,6 +21,9 @@ const (
 	// packageExtra is the overhead per package.
 	packageExtra = 32
 )
+
+// ContentSuffix marks a file whose base name identifies its content. A copy of such a file in another directory can be decrypted.
+const ContentSuffix = ".content"
 
 // seal encrypts r for the file with the given name.
 func seal(r io.Reader, key []byte, name string) (io.Reader, error) {
@@ -57,6 +61,9 @@ func unseal(r io.Reader, key []byte, name string, from int64) (io.Reader, error)
 
 // sealing derives a key per file name, so that one file cannot be substituted for another.
 func sealing(key []byte, name string) sio.Config {
+	if path.Ext(name) == ContentSuffix {
+		name = path.Base(name)
+	}
 	mac := hmac.New(sha256.New, key)
 	_, _ = mac.Write([]byte(name)) // a hash never fails
 	return sio.Config{MinVersion: sio.Version20, Key: mac.Sum(nil)}

@@ -165,6 +165,13 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		return 0, err
 	}
 	defer held.Release()
+	if lineage := held.Manifest.Lineage(); len(lineage) > 0 { // concurrent relatives would each upload their common chunks
+		release, err := t.storing.Acquire(ctx, held.Manifest.Project+" "+lineage[len(lineage)-1])
+		if err != nil {
+			return 0, err
+		}
+		defer release()
+	}
 	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys}
 	old, err := b.head(ctx, id)
 	switch {
@@ -280,7 +287,7 @@ func (t *Transfers) Unstore(ctx context.Context, id string) error {
 	if err := errors.Join(t.unuseAll(ctx, id, bucketShared, bucketFrames), t.unuseAll(ctx, id, "images/", bucketRecord, bucketRootfs, bucketIndex)); err != nil {
 		return err
 	}
-	return errors.Join(t.unstoreChunks(ctx, id), t.unstoreSentries(ctx))
+	return errors.Join(t.unuseAll(ctx, id, bucketRelatives), t.unstoreChunks(ctx, id), t.unstoreSentries(ctx))
 }
 
 // unuseAll drops a checkpoint's references below a prefix.

@@ -14,11 +14,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/node/s3"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // With checkpoint format 2, the bucket has a large file as checkpoints/ID/files/NAME.index and packed chunks. The pauses of a sandbox share
-// the chunks in chunks/SANDBOX/HEX. chunks/SANDBOX/uses/ID/NAME lists those of a file. It is not encrypted, because Unstore has no keys.
+// the chunks in chunks/SANDBOX/HEX.content. chunks/SANDBOX/uses/ID/NAME lists those of a file. It is not encrypted, because Unstore has no
+// keys.
 const (
 	// parallelChunks limits the concurrent requests of a transfer.
 	parallelChunks = 4
@@ -34,8 +36,8 @@ func chunkDir(id string) string {
 
 // chunkObject returns the object with a chunk, and its key.
 func (b *bucketOrigin) chunkObject(m *checkpoint.Manifest, c checkpoint.Chunk) (name string, key []byte) {
-	name, key = b.derive(m, chunkDir(m.ID)+hex.EncodeToString(c.Sum[:]))
-	return chunkDir(m.ID) + name, key
+	name, key = b.derive(m, "chunk "+m.Project+" "+hex.EncodeToString(c.Sum[:]))
+	return chunkDir(m.ID) + name + s3.ContentSuffix, key
 }
 
 func (b *bucketOrigin) openChunkIndex(ctx context.Context, m *checkpoint.Manifest, name string) (io.ReadCloser, error) {
@@ -104,6 +106,9 @@ func (b *bucketOrigin) putChunked(ctx context.Context, held *checkpoint.Held, na
 			return moved, err
 		}
 	}
+	if err := b.putLineage(ctx, m); err != nil {
+		return moved, err
+	}
 	raw := bytes.NewReader(checkpoint.EncodeIndex(index))
 	return moved + raw.Size(), b.store.Put(ctx, bucketSave(m.ID, "files/"+name+".index"), raw, raw.Size(), b.keys[m.ID])
 }
@@ -116,14 +121,21 @@ func (b *bucketOrigin) putMissing(ctx context.Context, m *checkpoint.Manifest, f
 	for _, name := range stored {
 		delete(objects, path.Base(name))
 	}
+	sources, err := b.findInRelatives(ctx, m, objects)
+	if err != nil {
+		return 0, err
+	}
 	var moved atomic.Int64
 	err = inParallel(ctx, slices.Collect(maps.Values(objects)), func(ctx context.Context, c checkpoint.Chunk) error {
+		name, key := b.chunkObject(m, c)
+		if from, ok := sources[path.Base(name)]; ok && b.store.Copy(ctx, from, name, key) == nil { // the relative may be deleted at any time
+			return nil
+		}
 		packed, err := f.Pack(c)
 		if err != nil {
 			return err
 		}
 		moved.Add(int64(len(packed)))
-		name, key := b.chunkObject(m, c)
 		return b.store.Put(ctx, name, bytes.NewReader(packed), int64(len(packed)), key)
 	})
 	return moved.Load(), err

@@ -54,15 +54,15 @@ func (s *GuestStream) Close() {
 	}
 }
 
-// Guest returns the stream of a guest that leaves a node with a generation. startedFrom is the checkpoint that the sandbox was created from,
-// or "". The stream is silent while the sender encodes the guest's state, which takes longer with a larger guest.
-func (t *Transfers) Guest(ctx context.Context, box *types.Sandbox, startedFrom string, generation int64, from []Peer) (*GuestStream, error) {
+// Guest returns the stream of a guest that leaves a node with a generation. box describes its sandbox as a checkpoint would.
+// The stream is silent while the sender encodes the guest's state, which takes longer with a larger guest.
+func (t *Transfers) Guest(ctx context.Context, box *checkpoint.Manifest, generation int64, from []Peer) (*GuestStream, error) {
 	if t.cfg.Peers == nil || len(from) == 0 {
-		return nil, errdefs.NotFoundf("no source was given for the guest of sandbox %s", box.ID)
+		return nil, errdefs.NotFoundf("no source was given for the guest of sandbox %s", box.SandboxID)
 	}
 	p := &peer{peers: t.cfg.Peers, Peer: from[0]} // only the source node has it
 	s, query := &GuestStream{Shared: map[string]string{}}, url.Values{"generation": {strconv.FormatInt(generation, 10)}}
-	info, err := p.guestInfo(ctx, box.ID, query)
+	info, err := p.guestInfo(ctx, box.SandboxID, query)
 	if err != nil && !isNotFound(err) { // nodes before 0.3 lack the route
 		return nil, fmt.Errorf("get the guest from %s: %w", p, err)
 	}
@@ -73,7 +73,7 @@ func (t *Transfers) Guest(ctx context.Context, box *types.Sandbox, startedFrom s
 			s.Close()
 			return nil, err
 		}
-		s.delta = t.cfg.Checkpoints.NewDeltaReader(ctx, box.ID, startedFrom)
+		s.delta = t.cfg.Checkpoints.NewDeltaReader(ctx, box, need)
 	}
 	for _, name := range info.Shared {
 		if h := t.cfg.Checkpoints.HoldShared(name); h != nil {
@@ -85,7 +85,7 @@ func (t *Transfers) Guest(ctx context.Context, box *types.Sandbox, startedFrom s
 	if s.Reader = &s.Received; s.delta != nil {
 		s.Reader, s.delta.From, hints = s.delta, &s.Received, bytes.NewReader(s.delta.Hints())
 	}
-	_, body, err := p.request(ctx, "/guests/"+string(box.ID), query, hints, maxSmallHead)
+	_, body, err := p.request(ctx, "/guests/"+string(box.SandboxID), query, hints, maxSmallHead)
 	if err != nil {
 		s.Close()
 		return nil, fmt.Errorf("get the guest from %s: %w", p, err)

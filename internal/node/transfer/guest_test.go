@@ -33,13 +33,13 @@ func TestConcurrentGuestsShareDiskSpace(t *testing.T) {
 	source := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _ = writeHead(w, GuestInfo{DiskBytes: 2}) }))
 	defer source.Close()
 	target := New(Config{Checkpoints: smallDisk{&checkpoint.Store{}}, Peers: tcpPeers{}})
-	box, from := &types.Sandbox{ID: "s", Resources: types.Resources{DiskBytes: 9}}, []Peer{{Address: source.Listener.Addr().String()}}
+	box, from := &checkpoint.Manifest{SandboxID: "s", Resources: types.Resources{DiskBytes: 9}}, []Peer{{Address: source.Listener.Addr().String()}}
 	for range 2 {
-		first, err := target.Guest(t.Context(), box, "", 1, from)
+		first, err := target.Guest(t.Context(), box, 1, from)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := target.Guest(t.Context(), box, "", 1, from); !errors.Is(err, syscall.ENOSPC) {
+		if _, err := target.Guest(t.Context(), box, 1, from); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("second guest: %v, want ENOSPC", err)
 		}
 		first.Close()

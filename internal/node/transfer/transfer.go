@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
@@ -66,7 +67,7 @@ type Checkpoints interface {
 	Hold(id string) (*checkpoint.Held, error)
 	HoldShared(name string) *checkpoint.Held
 	CheckSpace(what string, bytes int64) error
-	NewDeltaReader(ctx context.Context, id types.SandboxID, startedFrom string) *checkpoint.DeltaReader
+	NewDeltaReader(ctx context.Context, of *checkpoint.Manifest, diskBytes int64) *checkpoint.DeltaReader
 	Import(id string) (*checkpoint.Import, error)
 	Sweep(ctx context.Context) error
 }
@@ -85,6 +86,7 @@ type Peers interface {
 type Bucket interface {
 	Put(ctx context.Context, name string, r io.Reader, size int64, key []byte) error
 	Get(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error)
+	Copy(ctx context.Context, from, to string, key []byte) error
 	List(ctx context.Context, prefix string) ([]string, error)
 	Remove(ctx context.Context, name string) error
 }
@@ -95,6 +97,7 @@ type Transfers struct {
 	log      *slog.Logger
 	inFlight flight.Group[string, int64] // transfers in flight; the value is the bytes transferred
 	unseeded unseeded
+	storing  keylock.Set[string] // by the oldest entry of a lineage
 
 	// incoming is the disk space in bytes that the open guest streams need.
 	incoming atomic.Int64
