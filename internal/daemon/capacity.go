@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
 )
@@ -45,9 +46,8 @@ func capacityOf(cfg *config.Config) (types.Resources, int64, error) {
 
 // diskMonitor compares the node's free disk space with reserved-disk and with the node's capacity. It is safe for concurrent use.
 type diskMonitor struct {
-	cfg   *config.Config
-	log   *slog.Logger
-	spare spareFile
+	cfg *config.Config
+	log *slog.Logger
 	// full is true if the last call of pressure found too little space.
 	full atomic.Bool
 
@@ -122,7 +122,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	defer tick.Stop()
 	growth := time.NewTicker(loopfs.GrowInterval)
 	defer growth.Stop()
-	m.spare.refill()
+	datadir.RefillSpare(m.cfg.DataDir)
 	for {
 		select {
 		case <-ctx.Done():
@@ -133,7 +133,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 		case <-tick.C:
 		}
 		_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space
-		m.spare.refill()
+		datadir.RefillSpare(m.cfg.DataDir)
 		now, _, err := capacityOf(m.cfg)
 		if err == nil && now.DiskBytes > jr.Totals().Capacity.DiskBytes {
 			err = jr.RaiseCapacity(ctx, now)

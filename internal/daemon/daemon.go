@@ -196,7 +196,7 @@ func newDaemon(cfg *config.Config, opt Options) (*daemon, error) {
 	d.systemd = systemdNotifier{log}
 	d.notify = func(e Event) { d.systemd.progress(e); opt.Notify(e) }
 	d.binaries = guestBinaries{dir: d.path("node", "bin"), notify: d.notify}
-	d.disk = &diskMonitor{cfg: d.cfg, log: log, spare: spareFile(d.path("node", "spare"))}
+	d.disk = &diskMonitor{cfg: d.cfg, log: log}
 	return d, nil
 }
 
@@ -210,7 +210,7 @@ func (d *daemon) build(ctx context.Context) error {
 	}{
 		{true, d.readLaunch},
 		{d.roles.Node, d.openStorage},
-		{d.roles.Node, func(context.Context) error { d.disk.spare.release(); return nil }},
+		{d.roles.Node, func(context.Context) error { datadir.ReleaseSpare(d.cfg.DataDir); return nil }}, // it may be in the storage image
 		{d.roles.Server && !replicated, d.buildSingleServer},
 		{replicated, d.buildGroup},
 		{!d.roles.Server, d.buildMember},

@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
@@ -190,7 +191,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	}
 	sentries := sentry.NewStore(d.path("node", "bin"), exe)
 	eng, err := gvisor.New(gvisor.Config{
-		ExePath: exe, Sentries: sentries, KVM: d.cfg.GVisorKVM, ReleaseSpace: d.disk.spare.release,
+		ExePath: exe, Sentries: sentries, KVM: d.cfg.GVisorKVM, ReleaseSpace: func() { datadir.ReleaseSpare(d.cfg.DataDir) },
 		Root: d.path("node", "gvisor"), CgroupParent: "cloister-" + string(id), MemoryBudgetBytes: memory, Logger: d.log,
 	})
 	if err != nil {

@@ -8,14 +8,15 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
 
 // maxLog is the size in bytes above which a start rotates the daemon's log.
 const maxLog = 32 << 20
 
 func openLog(dir string) (*os.File, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("create data directory: %w", err)
+	if err := datadir.Prepare(dir); err != nil {
+		return nil, err
 	}
 	name := filepath.Join(dir, "cloister.log")
 	if info, err := os.Stat(name); err == nil && info.Size() > maxLog {

@@ -60,8 +60,8 @@ func (dc commands) installAndStart(ctx context.Context, s *settings, in invocati
 
 // startUnit has the unit run the invocation. After a failure it stops the unit, which would restart forever.
 func (dc commands) startUnit(ctx context.Context, unit systemd.Unit, dataDir string, in invocation) error {
-	if err := os.MkdirAll(dataDir, 0o700); err != nil {
-		return fmt.Errorf("create data directory: %w", err)
+	if err := datadir.Prepare(dataDir); err != nil {
+		return err
 	}
 	l, err := datadir.Listen(ctx, filepath.Join(dataDir, startSocket))
 	if err != nil {

@@ -58,6 +58,7 @@ func Acquire(ctx context.Context, dir, version string) (*Lock, error) {
 		return nil, errdefs.Conflictf("data directory %s is in use by process %d since %s; stop it with `cloister down --data-dir %s`",
 			dir, h.PID, h.Since.Local().Format(time.DateTime), dir)
 	}
+	ReleaseSpare(dir) // join and launch write files before the daemon starts
 	l := &Lock{file: f, Holder: Holder{
 		PID: os.Getpid(), Since: time.Now().UTC().Truncate(time.Second), Version: version, Node: readHolder(dir).Node,
 	}}

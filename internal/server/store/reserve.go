@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/lib/spare"
 )
 
 // etcd exits if it cannot write, and needs a new WAL segment to start. Sandboxes can fill the disk at any time, so the store preallocates
-// space: for its database, and in a spare file that it deletes to start. Copy-on-write file systems, such as btrfs and ZFS, do not honor
+// space: for its database, and in a spare file that it empties to start. Copy-on-write file systems, such as btrfs and ZFS, do not honor
 // the first.
 const (
 	databaseBytes = 32 << 20
@@ -18,29 +20,8 @@ const (
 	spareName     = "spare"
 )
 
-// releaseSpare deletes the spare file if the disk is full, so that the daemon can start. Run recreates it.
-func releaseSpare(dir string) error {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err != nil {
-		return fmt.Errorf("read free space of %s: %w", dir, err)
-	}
-	if int64(fs.Bavail)*fs.Bsize >= spareBytes { //nolint:gosec // no disk has 2^63 bytes
-		return nil
-	}
-	if err := os.Remove(filepath.Join(dir, spareName)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("release spare disk space: %w", err)
-	}
-	f, err := os.Open(dir) //nolint:gosec // the operator's data directory
-	if err != nil {
-		return fmt.Errorf("release spare disk space: %w", err)
-	}
-	defer func() { _ = f.Close() }()
-	// A file system may reuse freed blocks only after a sync.
-	if err := unix.Syncfs(int(f.Fd())); err != nil {
-		return fmt.Errorf("release spare disk space: %w", err)
-	}
-	return nil
-}
+// ReleaseSpare empties the spare file if the disk is full, so that the daemon can start. Run refills it.
+func ReleaseSpare(dir string) { spare.Release(filepath.Join(dir, spareName), spareBytes) }
 
 // reserve preallocates space for the database.
 func reserve(dir string) error {

@@ -107,9 +107,7 @@ func openWith(ctx context.Context, cfg Config, start func(context.Context, Confi
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	if err := releaseSpare(cfg.Dir); err != nil {
-		return nil, errors.Join(err, lock.Close())
-	}
+	ReleaseSpare(cfg.Dir)
 	e, err := start(ctx, cfg)
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
