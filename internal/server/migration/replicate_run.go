@@ -286,8 +286,10 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		r.Bucket = true
 		return mg.publishReplicas(ctx, r)
 	}
-	if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
-		return err
+	if len(mg.cluster.Nodes.Holders(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
+		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
+			return err
+		}
 	}
 	err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{
 		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true,

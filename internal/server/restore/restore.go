@@ -159,7 +159,7 @@ func (m *Manager) requireServer() error {
 	return nil
 }
 
-// Finish ends a pending restore. It adopts the sandboxes that have moved from silent nodes, and deletes the snapshots without a record.
+// Finish ends a pending restore. It adopts the sandboxes that have moved from silent nodes, and deletes unrecorded snapshots and images.
 // Errors: ErrConflict if a difference is at risk and force is not set.
 func (m *Manager) Finish(ctx context.Context, force bool) error {
 	m.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -67,7 +68,16 @@ func (m *Manager) atRisk(ctx context.Context) ([]Difference, error) {
 	add := func(kind, id string, node types.NodeID, advice string) {
 		out = append(out, Difference{Kind: kind, ID: id, Node: m.cfg.Cluster.Nodes.NameOf(node), AtRisk: true, Advice: advice})
 	}
-	_, silent := m.nodes()
+	reported, silent := m.nodes()
+	for _, id := range reported {
+		err := m.cfg.Templates.EachOrphanedImage(ctx, id, func(im *agentv1.TemplateImage) error {
+			add("image", im.GetDigest(), id, "this image has no template, and will be deleted from the nodes")
+			return nil
+		})
+		if err != nil {
+			add("node", string(id), id, fmt.Sprintf("may have images of newer templates, and cannot be checked: %v", err))
+		}
+	}
 	for _, id := range silent {
 		add("node", string(id), id, fmt.Sprintf("has not reconnected: wait for it, or run `cloister node rm --force %s` if it is lost", id))
 	}

@@ -60,7 +60,7 @@ func New(cfg Config) *Manager {
 	}
 }
 
-// Run deletes orphaned checkpoints from nodes until ctx is done. It then cancels pending auto-resumes.
+// Run deletes orphaned checkpoints and images from nodes until ctx is done. It then cancels pending auto-resumes.
 func (c *Manager) Run(ctx context.Context) {
 	defer c.wakes.Close(errdefs.Unavailablef("the server is stopping"))
 	c.runSweeps(ctx)

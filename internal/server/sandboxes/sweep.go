@@ -2,6 +2,7 @@ package sandboxes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -16,8 +17,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
-// maxSweeps limits the queue of sweeps. If it is full, a node is not swept until it registers again.
-const maxSweeps = 64
+const (
+	// maxSweeps limits the queue of sweeps. If it is full, a node waits for the next sweep of all nodes.
+	maxSweeps  = 64
+	sweepEvery = 5 * time.Minute
+)
 
 // sweepJob is the checkpoints that a node listed at registration.
 type sweepJob struct {
@@ -25,30 +29,31 @@ type sweepJob struct {
 	checkpoints []string
 }
 
-// OfferSweep queues a sweep of a node's checkpoints.
+// OfferSweep queues a sweep of a node's checkpoints and images.
 func (c *Manager) OfferSweep(node types.NodeID, checkpoints []string) {
-	if len(checkpoints) == 0 {
-		return
-	}
 	select {
 	case c.sweeps <- sweepJob{node: node, checkpoints: checkpoints}:
 	default:
 	}
 }
 
-// runSweeps deletes the checkpoints that a server crash left on nodes: those without a record, and those of forks.
+// runSweeps deletes what a server crash or a missed deletion left on nodes: checkpoints and images without a record.
 func (c *Manager) runSweeps(ctx context.Context) {
+	tick := time.NewTicker(sweepEvery)
+	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-tick.C:
+			c.SweepAll(ctx)
 		case r := <-c.sweeps:
 			c.sweepOrLog(ctx, r)
 		}
 	}
 }
 
-// SweepAll deletes the orphaned checkpoints of the connected nodes.
+// SweepAll deletes the orphaned checkpoints and images of the connected nodes.
 func (c *Manager) SweepAll(ctx context.Context) {
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
@@ -57,9 +62,13 @@ func (c *Manager) SweepAll(ctx context.Context) {
 	}
 }
 
+// sweepOrLog deletes nothing if the records may be older than the node.
 func (c *Manager) sweepOrLog(ctx context.Context, r sweepJob) {
-	if err := c.sweep(ctx, r); err != nil {
-		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "checkpoint sweep failed", cluster.NodeAttr(r.node), cluster.ErrAttr(err))
+	if c.cluster.Restoring.Load() || c.cluster.Limits.Standalone {
+		return
+	}
+	if err := errors.Join(c.sweep(ctx, r), c.templates.SweepImages(ctx, r.node)); err != nil {
+		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sweep failed, retrying later", cluster.NodeAttr(r.node), cluster.ErrAttr(err))
 	}
 }
 
@@ -85,11 +94,8 @@ func (c *Manager) orphaned(ctx context.Context, checkpoints []string) (map[strin
 	return left, nil
 }
 
-// sweep deletes a node's orphaned checkpoints. During a restore it deletes none, because they may be newer than the backup.
+// sweep deletes a node's orphaned checkpoints.
 func (c *Manager) sweep(ctx context.Context, r sweepJob) error {
-	if c.cluster.Restoring.Load() {
-		return nil
-	}
 	left, err := c.orphaned(ctx, r.checkpoints)
 	if err != nil || len(left) == 0 {
 		return err

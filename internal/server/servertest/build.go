@@ -3,6 +3,7 @@ package servertest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +23,8 @@ type builds struct {
 	files  map[string]*file
 	// said has the responses of DescribeImage, by source and by digest.
 	said map[string]*agentv1.DescribeImageResponse
+	// refs has the templates for which the node has built each image.
+	refs map[string][]string
 	// unreachable makes every build from a registry fail immediately.
 	unreachable bool
 }
@@ -32,7 +35,10 @@ type file struct {
 }
 
 func newBuilds() builds {
-	return builds{byID: make(map[string]*agentv1.GetBuildResponse), files: make(map[string]*file), said: make(map[string]*agentv1.DescribeImageResponse)}
+	return builds{
+		refs: make(map[string][]string), byID: make(map[string]*agentv1.GetBuildResponse), files: make(map[string]*file),
+		said: make(map[string]*agentv1.DescribeImageResponse),
+	}
 }
 
 // NodeBuilds implements the build calls of a fake node.
@@ -190,6 +196,11 @@ func (nb *NodeBuilds) FinishBuild(id, digest, failure string) {
 	defer nb.mu.Unlock()
 	b := nb.builds.byID[id]
 	b.State, b.Progress, b.ImageDigest, b.ImageBytes, b.Error = agentv1.BuildState_BUILD_STATE_READY, 1, digest, 1<<20, failure
+	for _, req := range nb.builds.asked {
+		if req.GetBuildId() == id && failure == "" {
+			nb.builds.refs[digest] = append(nb.builds.refs[digest], req.GetTemplateId())
+		}
+	}
 	if failure != "" {
 		b.State = agentv1.BuildState_BUILD_STATE_FAILED
 	}
@@ -248,5 +259,19 @@ func (nb *NodeBuilds) RemoveTemplate(_ context.Context, req *agentv1.RemoveTempl
 	nb.mu.Lock()
 	defer nb.mu.Unlock()
 	nb.removed = append(nb.removed, req.GetImageDigest())
+	nb.builds.refs[req.GetImageDigest()] = slices.DeleteFunc(nb.builds.refs[req.GetImageDigest()], func(id string) bool { return id == req.GetTemplateId() })
 	return &agentv1.RemoveTemplateResponse{}, nb.err
+}
+
+// ListTemplateImages implements agent.v1.
+func (nb *NodeBuilds) ListTemplateImages(context.Context, *agentv1.ListTemplateImagesRequest) (*agentv1.ListTemplateImagesResponse, error) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	resp := &agentv1.ListTemplateImagesResponse{}
+	for digest, ids := range nb.builds.refs {
+		if len(ids) > 0 {
+			resp.Images = append(resp.Images, &agentv1.TemplateImage{Digest: digest, TemplateIds: slices.Clone(ids)})
+		}
+	}
+	return resp, nb.err
 }

@@ -29,6 +29,7 @@ func (n *Node) EvictImage(_ context.Context, req *agentv1.EvictImageRequest) (*a
 	resp := &agentv1.EvictImageResponse{}
 	err := n.command("EvictImage", req.GetImageDigest(), func() error {
 		if resp.Evicted = n.lowDisk(); resp.GetEvicted() {
+			delete(n.builds.refs, req.GetImageDigest())
 			delete(n.moving.images, req.GetImageDigest())
 		}
 		resp.LowDisk = n.lowDisk()

@@ -145,7 +145,7 @@ func (bd *builder) resolveBase(ctx context.Context, t task) error {
 // tryBase builds only the base image on a node, and copies that output to the build log.
 func (bd *builder) tryBase(ctx context.Context, node types.NodeID, t task) (Build, error) {
 	try := &agentv1.BuildRequest{
-		TemplateId: string(types.NewTemplateID()), BuildId: NewBuildID(), Sources: t.message.GetSources(),
+		TemplateId: baseImageOwner, BuildId: NewBuildID(), Sources: t.message.GetSources(),
 		RegistryUsername: t.message.GetRegistryUsername(), RegistryPassword: t.message.GetRegistryPassword(),
 		InstallTools: t.message.GetInstallTools(), Resources: t.message.GetResources(), Cache: t.message.GetCache(),
 	}

@@ -95,8 +95,8 @@ func trimBuilds(t *types.Template, before []types.Build) []types.Build {
 	})
 }
 
-// freeBuilds removes from the nodes what only these deleted builds used. It is best effort: nodes also collect data that no template or
-// sandbox uses. Images stay until the template's running builds have ended, because a build can produce the same image.
+// freeBuilds removes from the nodes what only these deleted builds used. It is best effort: a later sweep removes the
+// rest. Images stay until the template's running builds have ended, because a build can produce the same image.
 func (ts *templates) freeBuilds(ctx context.Context, id types.TemplateID, builds []types.Build) {
 	ts.unfreed.mu.Lock()
 	for _, b := range builds {
@@ -144,9 +144,7 @@ func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]str
 		return nil, nil
 	}
 	all, err := ts.Records.Templates(ctx)
-	if err != nil || slices.ContainsFunc(all, func(t types.Template) bool {
-		return t.ID == id && slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildBuilding })
-	}) {
+	if err != nil || isBuilding(all, id) {
 		return nil, err
 	}
 	ts.unfreed.mu.Lock()
@@ -158,6 +156,12 @@ func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]str
 	return slices.DeleteFunc(digests, func(digest string) bool { return usesImage(all, digest) }), nil
 }
 
+func isBuilding(all []types.Template, id types.TemplateID) bool {
+	return slices.ContainsFunc(all, func(t types.Template) bool {
+		return t.ID == id && slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildBuilding })
+	})
+}
+
 func usesImage(all []types.Template, digest string) bool {
 	return slices.ContainsFunc(all, func(t types.Template) bool {
 		return slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.ImageDigest == digest })
@@ -166,17 +170,25 @@ func usesImage(all []types.Template, digest string) bool {
 
 func (ts *templates) freeImage(ctx context.Context, id types.TemplateID, digest string) {
 	for _, node := range ts.cluster.Nodes.Holders(digest) {
-		agent, err := ts.cluster.Agent(node)
-		if err != nil {
-			continue
-		}
-		_, err = agent.RemoveTemplate(ctx, &agentv1.RemoveTemplateRequest{TemplateId: string(id), ImageDigest: digest})
-		if err != nil {
+		if err := ts.releaseImage(ctx, node, id, digest); err != nil {
 			ts.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "template image not removed", cluster.NodeAttr(node), cluster.ErrAttr(err))
-			continue
 		}
-		ts.cluster.Nodes.SetImage(node, digest, false)
 	}
+}
+
+// releaseImage drops a template's reference to an image on a node.
+func (ts *templates) releaseImage(ctx context.Context, node types.NodeID, id types.TemplateID, digest string) error {
+	agent, err := ts.cluster.Agent(node)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ts.cluster.Limits.CallDeadline)
+	defer cancel()
+	if _, err := agent.RemoveTemplate(ctx, &agentv1.RemoveTemplateRequest{TemplateId: string(id), ImageDigest: digest}); err != nil {
+		return wire.FromNode(node, err)
+	}
+	ts.cluster.Nodes.SetImage(node, digest, false)
+	return nil
 }
 
 // freeCheckpoint removes a checkpoint from every node that may have it.
