@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
@@ -31,6 +32,7 @@ func (b *bucketOrigin) putLineage(ctx context.Context, m *checkpoint.Manifest) e
 // findInRelatives returns the objects of relatives that have wanted chunks. The keys of both maps are base names.
 func (b *bucketOrigin) findInRelatives(ctx context.Context, m *checkpoint.Manifest, wanted map[string]checkpoint.Chunk) (map[string]string, error) {
 	found, searched := map[string]string{}, map[string]bool{chunkDir(m.ID): true}
+	unwanted := func(name string) bool { _, ok := wanted[path.Base(name)]; return !ok }
 	for _, ancestor := range m.Lineage() {
 		if len(found) == len(wanted) {
 			break
@@ -50,10 +52,8 @@ func (b *bucketOrigin) findInRelatives(ctx context.Context, m *checkpoint.Manife
 			if err != nil {
 				return nil, err
 			}
-			for _, name := range names {
-				if _, ok := wanted[path.Base(name)]; ok {
-					found[path.Base(name)] = name
-				}
+			for _, name := range slices.DeleteFunc(names, unwanted) {
+				found[path.Base(name)] = name
 			}
 		}
 	}
