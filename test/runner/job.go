@@ -125,7 +125,7 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 	} else {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the runner's own commands
 		cmd.Dir, cmd.Stdout, cmd.Stderr = j.dir, &events, &events
-		cmd.Env = append(cmd.Environ(), env...)
+		cmd.Env = append(slices.DeleteFunc(cmd.Environ(), isDeveloperSetting), env...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		cmd.WaitDelay = 10 * time.Second
 		if err = cmd.Run(); cmd.ProcessState != nil {
@@ -138,4 +138,10 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 		o.results[0].cpu = o.cpu
 	}
 	return o
+}
+
+// isDeveloperSetting reports whether a variable could point a test at the developer's own cluster, or change a test's daemon.
+// CLOISTER_STORAGE is meant for the harness.
+func isDeveloperSetting(entry string) bool {
+	return strings.HasPrefix(entry, "E2B_") || strings.HasPrefix(entry, "CLOISTER_") && !strings.HasPrefix(entry, "CLOISTER_STORAGE=")
 }

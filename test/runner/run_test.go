@@ -122,3 +122,18 @@ func TestOnlyHermeticPackagesAreCached(t *testing.T) {
 		}
 	}
 }
+
+// After `eval "$(cloister env)"`, a test's CLI would act on the developer's own cluster.
+func TestDeveloperSettingsDoNotReachTests(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{"a/a_test.go": `package a
+import ("os"; "testing")
+func TestEnv(t *testing.T) {
+	if got := os.ExpandEnv("$CLOISTER_DATA_DIR$E2B_API_URL$CLOISTER_STORAGE"); got != "image" { t.Error(got) }
+}`}))
+	t.Setenv("CLOISTER_DATA_DIR", "/srv/cloister")
+	t.Setenv("E2B_API_URL", "https://cloister.example.org")
+	t.Setenv("CLOISTER_STORAGE", "image")
+	if out, err := execute(t, []suite{{name: "a", packages: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test"); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
