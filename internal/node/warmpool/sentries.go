@@ -12,7 +12,7 @@ import (
 // The number of prestarted sentries follows the largest recent burst of starts, with a minimum.
 const (
 	minPrestarted = 4
-	burstTime     = time.Second
+	burstGap      = time.Second / 2 // a longer time between two starts ends a burst
 	burstKept     = 10 * time.Minute
 )
 
@@ -28,8 +28,8 @@ type SentryPool struct {
 	cpu  int64     // its size in millicores, which prestarted sentries get
 	busy bool      // a prestart is in flight
 
-	burst, peak     int // starts in the current burst, and the largest recent burst
-	began, peakedAt time.Time
+	burst, peak       int // starts in the current burst, and the largest recent burst
+	burstAt, peakedAt time.Time
 }
 
 // Launched records a start. A background start sets only the size and the time, and is not part of a burst.
@@ -41,10 +41,10 @@ func (l *SentryPool) Launched(milliCPU int64, waited bool) {
 	if !waited {
 		return
 	}
-	if at.Sub(l.began) > burstTime {
-		l.began, l.burst = at, 0
+	if at.Sub(l.burstAt) > burstGap {
+		l.burst = 0
 	}
-	l.burst++
+	l.burst, l.burstAt = l.burst+1, at
 	if l.burst >= l.peak || at.Sub(l.peakedAt) > burstKept {
 		l.peak, l.peakedAt = l.burst, at
 	}

@@ -36,3 +36,17 @@ func TestPrestartAfterBurst(t *testing.T) {
 		want("after more than there may be", 12)
 	})
 }
+
+// A fork of ten is one burst, also on a host where it takes more than a second.
+func TestSlowBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l SentryPool
+		for range 10 {
+			l.Launched(1000, true)
+			<-time.After(150 * time.Millisecond)
+		}
+		if got := l.wanted(12); got != 10 {
+			t.Errorf("wants %d sentries after ten starts in a row", got)
+		}
+	})
+}
