@@ -213,8 +213,10 @@ func (m *Manager) Acquire(ctx context.Context, id types.SandboxID, p Policy) (At
 	} else {
 		delete(m.attached, id)
 	}
+	if 2*len(m.ready) < m.cfg.PoolSize { // otherwise the next tick refills, because the new sandbox needs the CPU first
+		m.nudge()
+	}
 	m.mu.Unlock()
-	m.nudge()
 	if err != nil {
 		return Attachment{}, errors.Join(fmt.Errorf("create the network of sandbox %s: %w", id, err), m.discard(s))
 	}

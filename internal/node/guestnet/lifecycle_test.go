@@ -293,3 +293,17 @@ func TestRangeCanChange(t *testing.T) {
 		}
 	}
 }
+
+// A refill would take the CPU from the sandbox that is starting.
+func TestRefillWaitsWhileHalfIsLeft(t *testing.T) {
+	l := newLab(t)
+	m := l.manager(func(c *Config) { c.PoolSize = 2 })
+	must(t, m.prepare(t.Context()))
+	m.fill(t.Context())
+	if l.acquire(m, "sandboxa", true); len(m.wake) != 0 {
+		t.Error("a half-full pool is refilled immediately")
+	}
+	if l.acquire(m, "sandboxb", true); len(m.wake) == 0 {
+		t.Error("an empty pool waits for the next tick")
+	}
+}

@@ -13,8 +13,9 @@ const (
 	// fillQuiet is how long after the last request a pool that is at least half full is refilled. The sandbox that was just claimed needs
 	// the CPU first.
 	fillQuiet = 150 * time.Millisecond
-	// prestartQuiet is the same delay for prestarting a sentry, which uses only idle CPU time.
-	prestartQuiet = 20 * time.Millisecond
+	// prestartQuiet is the same delay for prestarted sentries, from the beginning of the last start. Even at the lowest priority, a
+	// prestart slows down the first command. prestartUrgent applies when fewer than half are left.
+	prestartQuiet, prestartUrgent = 500 * time.Millisecond, 20 * time.Millisecond
 	// PressureInterval is the maximum time between checks of memory pressure while there are pools.
 	PressureInterval = 5 * time.Second
 )
@@ -203,13 +204,16 @@ func (p *planner) unfinished(b *SandboxState) {
 // prestart prestarts sentries, one at a time and only when no other start is pending.
 func (p *planner) prestart() {
 	s := p.state
-	k := s.Sentries
+	k, quiet := s.Sentries, prestartQuiet
+	if 2*k.Have < k.Want {
+		quiet = prestartUrgent
+	}
 	switch {
 	case s.Pressure || s.Cordoned:
 		if k.All > 0 {
 			p.actions = append(p.actions, Action{Kind: ActionStopPrestarted})
 		}
-	case k.StartedAt.IsZero(), k.Have >= k.Want, k.Starting, s.Waiting > 0, s.Filling > 0, !p.due(k.StartedAt.Add(prestartQuiet)):
+	case k.StartedAt.IsZero(), k.Have >= k.Want, k.Starting, s.Waiting > 0, s.Filling > 0, !p.due(k.StartedAt.Add(quiet)):
 	default:
 		p.actions = append(p.actions, Action{Kind: ActionPrestart})
 	}

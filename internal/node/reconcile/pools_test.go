@@ -58,6 +58,8 @@ func TestPlanPrestarts(t *testing.T) {
 		"one is starting":          {func(s *State) { s.Sentries.Starting = true }, ""},
 		"nothing was started yet":  {func(s *State) { s.Sentries.StartedAt = time.Time{} }, ""},
 		"a guest started just now": {func(s *State) { s.Sentries.StartedAt = now }, ""},
+		"a first command runs":     {func(s *State) { s.Sentries.StartedAt = now.Add(-fillQuiet) }, ""},
+		"the same, none left":      {func(s *State) { s.Sentries.StartedAt, s.Sentries.Have = now.Add(-fillQuiet), 0 }, ActionPrestart},
 		"creates wait":             {func(s *State) { s.Waiting = 1 }, ""},
 		"a pool is being filled":   {func(s *State) { s.Filling = 1 }, ""},
 		"memory pressure":          {func(s *State) { s.Pressure = true }, ActionStopPrestarted},
