@@ -3,6 +3,7 @@ import { Sandbox } from '@e2b/code-interpreter'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { using } from '../sdk/support.mjs'
 
+const refillMs = 2000 // until the pool has replaced a sandbox and warmed it up
 const samples = {}
 const record = (name, since) => (samples[name] ??= []).push(performance.now() - since)
 
@@ -21,12 +22,13 @@ const firstUses = [
 ]
 for (let round = 0; round < 21; round++) {
   for (const [name, template, use] of firstUses) {
-    await sleep(name === 'sum' ? 500 : 1500) // the previous template's pool refills and warms up
+    await sleep(refillMs)
     const start = performance.now()
     await using(Sandbox.create(template), (s) => use(s).then(() => record(`${name}-first-ms`, start)))
   }
 }
 await using(Sandbox.create(), async (s) => {
+  await sleep(2 * refillMs)
   for (let i = 0; i < 201; i++) {
     const start = performance.now()
     await cell(s, '1+1')

@@ -46,10 +46,13 @@ const (
 	slack             = 2 * time.Millisecond
 )
 
-// slacken extends short sleeps of the first process, like timer slack on Linux. Other processes are not affected.
+// agentName is the name of the agent's binary, which also runs the code interpreter.
+const agentName = "cloister-guest"
+
+// slacken extends short sleeps of the agent and the code interpreter, like timer slack on Linux. Other processes are not affected.
 func slacken(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		if !isFirst(t) {
+		if !isFirst(t) && t.Name() != agentName {
 			return call(t, n, args)
 		}
 		var asked linux.Timespec

@@ -30,6 +30,8 @@ type driver struct {
 	trigger  string
 	requests *os.File
 	streams  [2]*stream
+
+	env, cell inputFile
 }
 
 func (s driverSpec) start(ctx context.Context, p *process) (protocol, error) {
@@ -48,6 +50,14 @@ func (s driverSpec) start(ctx context.Context, p *process) (protocol, error) {
 		ours, theirs = append(ours, r), append(theirs, w)
 	}
 	d := &driver{process: p, trigger: s.trigger, requests: ours[requests]}
+	for name, input := range map[string]*inputFile{"env": &d.env, "cell": &d.cell} {
+		f, err := os.Create(p.path(name)) // the directory is private
+		if err != nil {
+			closefds.All(ours)
+			return nil, err
+		}
+		input.File, ours = f, append(ours, f)
+	}
 	for i, name := range []string{"stdout", "stderr"} {
 		pipe, _ := ours[i].SyscallConn() // fails only for a nil file
 		d.streams[i] = &stream{name: name, pipe: pipe, emit: p.emit}
@@ -123,10 +133,25 @@ func (d *driver) submit(code string, env changes) error {
 		}
 		entries = append(append(entries, name...), 0)
 	}
-	if err := errors.Join(os.WriteFile(d.path("env"), entries, 0o600), os.WriteFile(d.path("cell"), []byte(code), 0o600)); err != nil {
+	if err := errors.Join(d.env.replace(entries), d.cell.replace([]byte(code))); err != nil {
 		return err
 	}
 	_, err := d.requests.WriteString(d.trigger + "\n")
+	return err
+}
+
+// inputFile is a file that a driver reads for each cell. It stays open, because system calls are slow in a sandbox.
+type inputFile struct {
+	*os.File
+	size int
+}
+
+func (f *inputFile) replace(text []byte) error {
+	_, err := f.WriteAt(text, 0)
+	if err == nil && len(text) < f.size {
+		err = f.Truncate(int64(len(text)))
+	}
+	f.size = len(text) // after an error, the kernel is killed
 	return err
 }
 

@@ -165,9 +165,11 @@ def create_kernel():
 
 
 async def serve(directory):
+    inputs = {name: os.open(os.path.join(directory, name), os.O_RDONLY) for name in ("cell", "env")}
+
     def read(name):
-        with open(os.path.join(directory, name), "rb", buffering=0) as file:
-            return file.read().decode()
+        size = os.lseek(inputs[name], 0, os.SEEK_END)
+        return os.pread(inputs[name], size, 0).decode() if size else ""
 
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, ignore)  # An interrupt must wake a cell that awaits.
     for descriptor in (REQUESTS, EVENTS):
