@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/templates/builtin"
 )
 
 // BuildSpec describes a template to build.
@@ -110,7 +111,10 @@ func (c *Manager) inheritedSize(ctx context.Context, spec *BuildSpec) (none type
 	if _, _, err := c.Resolve(ctx, spec.Name); err == nil {
 		return none
 	}
-	_, base, _ := c.ResolveBuild(ctx, spec.FromTemplate) // StartBuild reports the error
+	_, base, err := c.ResolveBuild(ctx, spec.FromTemplate) // StartBuild reports the error
+	if from, ok := builtin.Find(spec.FromTemplate); ok && err != nil {
+		base.Resources.MemoryBytes = from.MemoryBytes // this build fails, and the retry after the installation reuses its size
+	}
 	return base.Resources
 }
 
@@ -294,6 +298,9 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 // baseOf returns the base build for build id of t. If the error is permanent, it also fails the waiting build.
 func (c *Manager) baseOf(ctx context.Context, t types.Template, id, ref string) (types.Build, error) {
 	from, base, err := c.ResolveOrInstall(ctx, ref)
+	if hidden, ok := c.hiddenBuiltin(ctx, ref); ok && err != nil {
+		from, base, err = c.ResolveOrInstall(ctx, hidden)
+	}
 	if err == nil && from.Kind == types.TemplateSnapshot {
 		err = errdefs.Unsupportedf("template %q is a snapshot; only a built template can be the base of a build", ref)
 	}

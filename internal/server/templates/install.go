@@ -51,11 +51,22 @@ func (c *Manager) meansBuiltin(ctx context.Context, ref string) (Name, bool) {
 	return name, isBuiltinName(name.Key())
 }
 
+// hiddenBuiltin returns a reference to the built-in template, if ref names its namesake, and that has no ready build yet.
+func (c *Manager) hiddenBuiltin(ctx context.Context, ref string) (string, bool) {
+	t, name, err := c.Resolve(ctx, ref)
+	return builtin.Prefix + name.String(), err == nil && isBuiltinName(builtin.Prefix+name.Key()) && !hasReadyBuild(&t)
+}
+
 // ResolveOrInstall is ResolveBuild for a caller that wants to use the template. It starts the build of a missing built-in template.
 func (c *Manager) ResolveOrInstall(ctx context.Context, ref string) (types.Template, types.Build, error) {
 	t, b, err := c.ResolveBuild(ctx, ref)
 	if err == nil {
 		return t, b, nil
+	}
+	if hidden, ok := c.hiddenBuiltin(ctx, ref); ok {
+		if t, b, err := c.resolveNamed(ctx, hidden); err == nil {
+			return t, b, nil
+		}
 	}
 	name, ok := c.meansBuiltin(ctx, ref)
 	if !ok || name.Tag != types.DefaultTag {

@@ -98,3 +98,29 @@ func TestStageCannotReadHost(t *testing.T) {
 	_, _, err := servertest.NewCluster(t, nil).Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "x", Recipe: r})
 	wantKind(t, err, errdefs.ErrDenied, "path on a host")
 }
+
+// Users add packages to the default template of an SDK by extending it under the same name.
+func TestOwnTemplateExtendsItsNamesake(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	spec := templates.BuildSpec{Name: "desktop", Recipe: templates.Recipe{FromTemplate: "desktop"}}
+	_, _, err := c.Templates.BuildTemplate(t.Context(), spec)
+	wantKind(t, err, errdefs.ErrUnavailable, "for its first use")
+	installed := finishInstall(t, c, "")
+	wantBuild := func(when, id string) {
+		t.Helper()
+		if _, b, err := c.Templates.ResolveOrInstall(t.Context(), "desktop"); b.ID != id {
+			t.Errorf("%s: got build %q, %v; want %s", when, b.ID, err, id)
+		}
+	}
+	wantBuild("after a failed build", installed)
+	_, own, err := c.Templates.BuildTemplate(t.Context(), spec)
+	if want := newest(t, c, "builtin/desktop").Resources; err != nil || own.Resources != want {
+		t.Fatalf("got size %+v, %v; want %+v", own.Resources, err, want)
+	}
+	wantBuild("during the build", installed)
+	c.Node.FinishBuild(own.ID, "sha256:e", "")
+	if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: own.ID}); err != nil {
+		t.Fatal(err)
+	}
+	wantBuild("after the build", own.ID)
+}

@@ -141,7 +141,7 @@ func (c *Manager) resolveNamed(ctx context.Context, ref string) (types.Template,
 		return t, b, nil
 	}
 	// A shared template stays usable until the project's own template of that name has a ready build.
-	if t.Project != "" && !slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildReady }) {
+	if t.Project != "" && !hasReadyBuild(&t) {
 		if shared, err := c.findShared(ctx, name.Key()); err == nil {
 			if b, ok := readyBuild(&shared, name.Tag); ok {
 				return shared, b, nil
@@ -149,6 +149,10 @@ func (c *Manager) resolveNamed(ctx context.Context, ref string) (types.Template,
 		}
 	}
 	return types.Template{}, types.Build{}, notBuilt(t, name)
+}
+
+func hasReadyBuild(t *types.Template) bool {
+	return slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildReady })
 }
 
 // readyBuild returns the build with a tag or an ID, and whether it is ready.
