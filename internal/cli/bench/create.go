@@ -34,6 +34,10 @@ func (b *bench) createAndRun(ctx context.Context, memory int64, create, both *Se
 
 func (b *bench) warm(ctx context.Context) (Result, error) {
 	create, both := Series{Name: "create", Unit: "ms"}, Series{Name: "create+command", Unit: "ms"}
+	// A node has a pool only after a request, and closes it under memory pressure.
+	if err := b.createAndRun(ctx, 0, &Series{}, &Series{}); err != nil {
+		return Result{}, err
+	}
 	for range b.Samples {
 		if err := b.waitForPool(ctx, true); err != nil {
 			return Result{}, err
