@@ -69,7 +69,10 @@ func (b *bucketOrigin) copyChunks(ctx context.Context, w io.Writer, m *checkpoin
 	for i, c := range chunks {
 		group.Go(func() (err error) {
 			name, key := b.chunkObject(m, c)
-			packed[i], err = b.read(ctx, name, key, checkpoint.MaxPacked)
+			if packed[i], err = b.read(ctx, name, key, checkpoint.MaxPacked); isNotFound(err) { // the first layout has names per sandbox
+				name, key = b.derive(m, chunkDir(m.ID)+hex.EncodeToString(c.Sum[:]))
+				packed[i], err = b.read(ctx, chunkDir(m.ID)+name, key, checkpoint.MaxPacked)
+			}
 			return err
 		})
 	}
