@@ -55,9 +55,18 @@ func (c *Manager) runSweeps(ctx context.Context) {
 
 // SweepAll deletes the orphaned checkpoints and images of the connected nodes.
 func (c *Manager) SweepAll(ctx context.Context) {
+	// Only a node with other checkpoints than these needs its own read of all templates.
+	recorded := map[string]bool{}
+	all, _ := c.templates.Records.Templates(ctx) // that read reports the error
+	for i := range all {
+		for _, b := range all[i].Builds {
+			recorded[b.ID] = true
+		}
+	}
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
-			c.sweepOrLog(ctx, sweepJob{node: n.ID, checkpoints: slices.Collect(maps.Keys(c.cluster.Nodes.Images(n.ID)))})
+			held := slices.Collect(maps.Keys(c.cluster.Nodes.Images(n.ID)))
+			c.sweepOrLog(ctx, sweepJob{node: n.ID, checkpoints: slices.DeleteFunc(held, func(id string) bool { return recorded[id] })})
 		}
 	}
 }
