@@ -51,13 +51,14 @@ func (c *Manager) meansBuiltin(ctx context.Context, ref string) (Name, bool) {
 	return name, isBuiltinName(name.Key())
 }
 
-// hiddenBuiltin returns a reference to the built-in template, if ref names its namesake, and that has no ready build yet.
+// hiddenBuiltin returns builtin/NAME if ref is a user's template that has the name of a built-in one, and no ready build yet.
 func (c *Manager) hiddenBuiltin(ctx context.Context, ref string) (string, bool) {
 	t, name, err := c.Resolve(ctx, ref)
 	return builtin.Prefix + name.String(), err == nil && isBuiltinName(builtin.Prefix+name.Key()) && !hasReadyBuild(&t)
 }
 
 // ResolveOrInstall is ResolveBuild for a caller that wants to use the template. It starts the build of a missing built-in template.
+// An installed one stays in use until the user's template of the same name is ready.
 func (c *Manager) ResolveOrInstall(ctx context.Context, ref string) (types.Template, types.Build, error) {
 	t, b, err := c.ResolveBuild(ctx, ref)
 	if err == nil {
