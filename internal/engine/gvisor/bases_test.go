@@ -2,6 +2,7 @@ package gvisor
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -335,4 +336,19 @@ func TestIncrementalSaveOnAFullDisk(t *testing.T) {
 	g.saves = small
 	g.clone(g.snapshot()).want("pages sum", want)
 	g.want("pages sum", want)
+}
+
+// XFS allocates ahead of a growing file, and retains those blocks in the holes that later writes skip.
+func TestBasesAreSparseOnXFS(t *testing.T) {
+	dir := filepath.Join(reflinkDisk(t, 1<<30), "checkpoint")
+	g := newPageLab(t, newTestEnv(t)).boot(256, "pages map 16", "pages scatter 8")
+	g.check(os.Mkdir(dir, 0o700))
+	_, err := g.e.Save(testContext(t), g.spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Dir: dir, Incremental: true})
+	g.check(err)
+	raw, err := os.ReadFile(filepath.Join(dir, tableFile))
+	var table bases.Table
+	g.check(errors.Join(err, json.Unmarshal(raw, &table)))
+	if used, data := basesIn(dir)[table.Bases[0]], bases.Bytes(table.Extents); used > data+1<<20 {
+		t.Errorf("the base takes %d bytes for %d bytes of memory", used, data)
+	}
 }

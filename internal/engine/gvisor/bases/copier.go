@@ -113,7 +113,8 @@ type pageWriter struct {
 // run stops early once there are more than MaxExtents.
 func (w *pageWriter) run(job copyJob) error {
 	w.left = job.MaxBytes
-	if err := w.out.Truncate(pageBytes); err != nil { // an empty file cannot be mapped
+	// XFS allocates ahead of a growing file, and would retain those blocks in its holes.
+	if err := w.out.Truncate(sizeFor(job.Extents)); err != nil {
 		return err
 	}
 	for _, e := range job.Extents {
@@ -121,7 +122,15 @@ func (w *pageWriter) run(job copyJob) error {
 			return err
 		}
 	}
-	return nil
+	return w.out.Truncate(sizeFor(w.extents))
+}
+
+// sizeFor returns the size of a base with sorted extents.
+func sizeFor(extents []Extent) int64 {
+	if len(extents) == 0 {
+		return pageBytes // an empty file cannot be mapped
+	}
+	return extents[len(extents)-1].End
 }
 
 // copy does not use SEEK_HOLE, which would scan all following pages for each span.
