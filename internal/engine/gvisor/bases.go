@@ -162,6 +162,9 @@ func (s *saveOp) writeBases(ctx context.Context) (err error) {
 	if s.table, err = s.writer.Write(s.omitted.Extents, s.e.groupBytes(s.g)); err != nil {
 		return err
 	}
+	if w := s.omitted.WorkingSet; w.Pages() != nil {
+		s.table.WorkingSet = w
+	}
 	raw, err := json.Marshal(s.table)
 	if err = errors.Join(err, os.WriteFile(filepath.Join(s.spec.Dir, tableFile), raw, fileMode)); err != nil {
 		return err

@@ -22,6 +22,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/devices/nvproxy/nvconf"
 	"gvisor.dev/gvisor/pkg/sentry/hostmm"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/platform"
 	"gvisor.dev/gvisor/pkg/timing"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/cmd/sandboxsetup"
@@ -97,6 +98,7 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 	l.PreSeccompCallback = assertNoProc
 	restore := &mapped.Restore{}
 	(*controlServer.of(l)).Register(restore)
+	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, *restoredMemory.of(l)) })
 	if err := b.awaitStart(l, args, number(f, "start-sync-fd")); err != nil {
 		return err
 	}

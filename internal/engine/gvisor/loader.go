@@ -7,6 +7,7 @@ import (
 	"gvisor.dev/gvisor/pkg/control/server"
 	"gvisor.dev/gvisor/pkg/fd"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/specutils"
 
@@ -35,6 +36,8 @@ var (
 	guestKernel   = loaderField[*kernel.Kernel]{"k"}
 	startResult   = loaderField[chan error]{"ctrl", "manager", "startResultChan"}
 	controlServer = loaderField[*server.Server]{"ctrl", "srv"}
+	// restoredMemory exists only during a restore.
+	restoredMemory = loaderField[*pgalloc.MemoryFile]{"ctrl", "manager", "restorer", "mainMF"}
 )
 
 // checkpointerOf returns the object that serves gVisor's own control calls.

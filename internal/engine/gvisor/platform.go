@@ -12,8 +12,9 @@ import (
 // gVisor's platform intercepts a guest's system calls and page faults. The default is systrap. Saved processes depend on their platform:
 // systrap patches their code, and KVM gives them a larger address space.
 const (
-	platformKVM = "kvm"
-	kvmDevice   = "/dev/kvm"
+	platformSystrap = "systrap"
+	platformKVM     = "kvm"
+	kvmDevice       = "/dev/kvm"
 )
 
 // checkKVM returns ErrUnsupported if the host has no usable KVM device.
@@ -53,4 +54,27 @@ func (s *singlePlatform) New(opts platform.Options) (_ platform.Platform, err er
 	}
 	s.created, err = s.Constructor.New(opts)
 	return s.created, err
+}
+
+// onRestore calls f when a restore on systrap has created its platform and its memory file, before it decodes the kernel's state.
+// Preconditions: the sentry has created its first platform.
+func onRestore(f func(platform.Platform)) {
+	if original, err := platform.Lookup(platformSystrap); err == nil {
+		platform.Register(platformSystrap, &observedPlatform{original, f})
+	}
+}
+
+type observedPlatform struct {
+	platform.Constructor
+
+	created func(platform.Platform)
+}
+
+// New implements platform.Constructor.
+func (o *observedPlatform) New(opts platform.Options) (platform.Platform, error) {
+	p, err := o.Constructor.New(opts)
+	if err == nil {
+		o.created(p)
+	}
+	return p, err
 }

@@ -27,6 +27,7 @@ func TestLoaderFields(t *testing.T) {
 	loaderFieldIs(t, guestKernel)
 	loaderFieldIs(t, controlServer)
 	loaderFieldIs(t, startResult)
+	loaderFieldIs(t, restoredMemory)
 }
 
 func loaderFieldIs[T any](t *testing.T, f loaderField[T]) {

@@ -105,3 +105,19 @@ func FuzzTable(f *testing.F) {
 		}
 	})
 }
+
+// FuzzWorkingSet checks that accepted runs are valid extents with one encoding, and that Partition loses no page.
+func FuzzWorkingSet(f *testing.F) {
+	f.Add(NewWorkingSet([]Extent{extent(1, 2, 0), extent(4, 9, 0)}, nil).Runs)
+	f.Fuzz(func(t *testing.T, runs []byte) {
+		pages := (&WorkingSet{Runs: runs}).Pages()
+		if pages != nil && !bytes.Equal(NewWorkingSet(pages, nil).Runs, runs) {
+			t.Errorf("%v has another encoding than %x", pages, runs)
+		}
+		table := []Extent{extent(0, 5, 1), extent(5, 1<<30, 0)}
+		inside, outside := Partition(table, pages)
+		if Bytes(inside)+Bytes(outside) != Bytes(table) || !slices.Equal(Union(append(inside, outside...)), table) {
+			t.Errorf("got the parts %v and %v", inside, outside)
+		}
+	})
+}

@@ -48,6 +48,8 @@ type Table struct {
 	Bases []string `json:"bases"`
 	// Extents are sorted and do not overlap.
 	Extents []Extent `json:"extents"`
+	// WorkingSet is nil unless the guest has recorded one.
+	WorkingSet *WorkingSet `json:"working_set,omitempty"`
 }
 
 // Check validates a table from a file or a sentry.
@@ -115,4 +117,18 @@ func Cut(extents []Extent, s Span, f func(part Extent)) {
 	if s.Start < s.End {
 		f(Extent{s, None})
 	}
+}
+
+// Partition divides extents into their parts inside and outside the sorted extents of mask.
+func Partition(extents, mask []Extent) (inside, outside []Extent) {
+	for _, e := range extents {
+		Cut(mask, e.Span, func(part Extent) {
+			if part.Base == None {
+				outside = append(outside, Extent{part.Span, e.Base})
+			} else {
+				inside = append(inside, Extent{part.Span, e.Base})
+			}
+		})
+	}
+	return inside, outside
 }

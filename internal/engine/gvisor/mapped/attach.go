@@ -4,11 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"gvisor.dev/gvisor/pkg/hostarch"
-	"gvisor.dev/gvisor/pkg/safemem"
-	"gvisor.dev/gvisor/pkg/sentry/kernel"
-	"gvisor.dev/gvisor/pkg/sentry/mm"
-
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 )
 
@@ -23,71 +18,36 @@ const (
 
 // The methods in this file require that no task runs.
 
-// switchTo maps the largest extents of a set, and copies the others. It returns the mapped extents that are in use. After an error it has
-// closed the set.
-func (m *Memory) switchTo(next *baseSet, extents []bases.Extent) ([]bases.Extent, error) {
+// switchTo maps the largest extents of a set, and copies the others. It skips the pages that are already copied. It returns the mapped
+// extents that are in use. After an error it has closed the set.
+func (m *Memory) switchTo(next *baseSet, extents, copied []bases.Extent) ([]bases.Extent, error) {
 	limit := maxMapped
-	m.eachSpace(func(s space) { limit = min(limit, (maxPMAs-len(exportPMAs(s.pmas)))/2) })
+	eachSpace(m.k, func(s space) { limit = min(limit, (maxPMAs-len(exportPMAs(s.pmas)))/2) })
 	slices.SortFunc(extents, func(a, b bases.Extent) int { return cmp.Compare(b.Bytes(), a.Bytes()) })
 	n := 0
 	for n < min(limit, len(extents)) && extents[n].Bytes() >= minMapped {
 		n++
 	}
-	if err := next.load(extents[n:]); err != nil {
+	_, toMap := bases.Partition(bases.Union(extents[:n]), copied)
+	_, toCopy := bases.Partition(extents[n:], copied)
+	if err := next.load(toCopy); err != nil {
 		next.close()
 		return nil, err
 	}
 	m.detach()
 	m.replaceSet(next)
-	return m.attach(bases.Union(extents[:n])), nil
-}
-
-// unmapAll removes all host mappings, which page faults then create again.
-func (m *Memory) unmapAll() {
-	m.eachSpace(func(s space) { unmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.PageSize - 1)}) })
+	return m.attach(toMap), nil
 }
 
 // replaceSet closes the current bases. Preconditions: detach was called.
 func (m *Memory) replaceSet(next *baseSet) {
-	m.unmapAll()
+	eachSpace(m.k, space.unmap)
 	m.set.close()
 	m.set = next
 }
 
-// eachSpace calls f for each address space, under its lock.
-func (m *Memory) eachSpace(f func(space)) {
-	seen := map[*mm.MemoryManager]bool{nil: true}
-	for _, t := range m.k.TaskSet().Root.Tasks() {
-		var manager *mm.MemoryManager
-		t.WithMuLocked(func(t *kernel.Task) { manager = t.MemoryManager() })
-		if !seen[manager] {
-			seen[manager] = true
-			s := spaceOf(manager)
-			s.Lock()
-			f(s)
-			s.Unlock()
-		}
-	}
-}
-
-// rewrite replaces each private pma with those that f appends for it.
 func (m *Memory) rewrite(f func(out []flatPMA, p flatPMA) []flatPMA) {
-	m.eachSpace(func(s space) {
-		all := exportPMAs(s.pmas)
-		out := make([]flatPMA, 0, len(all))
-		for _, p := range all {
-			if p.Value.private {
-				p.Value.internalMappings = safemem.BlockSeq{}
-				out = f(out, p)
-			} else {
-				out = append(out, p)
-			}
-		}
-		clearPMAs(s.pmas)
-		if err := importPMAs(s.pmas, out); err != nil {
-			panic(err) // f retains the order
-		}
-	})
+	eachSpace(m.k, func(s space) { s.rewrite(f) })
 }
 
 // detach points all pmas at the sentry's memory file, which has holes for the pages in bases. It returns those pages, and all private ones.
@@ -111,14 +71,10 @@ func (m *Memory) detach() (shared, private []bases.Extent) {
 func (m *Memory) attach(extents []bases.Extent) (used []bases.Extent) {
 	m.rewrite(func(out []flatPMA, p flatPMA) []flatPMA {
 		bases.Cut(extents, p.span(), func(part bases.Extent) {
-			q := p
-			q.Start += part.Start - p.Value.off
-			q.End, q.Value.off = q.Start+part.Bytes(), part.Start
-			if v := &q.Value; part.Base != bases.None {
-				if !v.needCOW {
-					v.setReadOnly(!v.effectivePerms.Write)
-				}
-				v.file, v.needCOW, v.effectivePerms.Write, v.maxPerms.Write = m.set.files[part.Base], true, false, false
+			q := p.part(part.Span)
+			if part.Base != bases.None {
+				q.Value.setCopyOnWrite()
+				q.Value.file = m.set.files[part.Base]
 				used = append(used, part)
 			}
 			out = append(out, q)

@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/memmap"
 	"gvisor.dev/gvisor/pkg/sentry/mm"
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
+	"gvisor.dev/gvisor/pkg/sentry/platform"
 	"gvisor.dev/gvisor/pkg/sentry/usage"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
@@ -120,6 +121,11 @@ func spaceOf(m *mm.MemoryManager) space {
 
 // outerLock returns a lock that gVisor takes before all others of the address space.
 func (s space) outerLock() sync.Locker { return locker(s.mm, "metadataMu") }
+
+// host returns the field with the host's mappings. Only a space whose tasks have never run may change it.
+func (s space) host() *platform.AddressSpace {
+	return field(s.mm, "as").Interface().(*platform.AddressSpace) //nolint:errcheck // TestLayout checks it
+}
 
 // accounts are a memory file's records of its allocated pages. The lock guards both fields.
 type accounts struct {

@@ -10,7 +10,7 @@ import (
 
 func TestLayout(t *testing.T) {
 	manager, file := &mm.MemoryManager{}, &pgalloc.MemoryFile{}
-	_, _ = spaceOf(manager).outerLock(), accountsOf(file) // they panic if a field is missing
+	_, _, _ = spaceOf(manager).outerLock(), spaceOf(manager).host(), accountsOf(file) // they panic if a field is missing
 	compareLayout(t, field(file, "knownCommittedBytes").Type().Elem(), reflect.TypeFor[uint64]())
 	for set, flat := range map[reflect.Type]reflect.Type{
 		field(manager, "pmas").Type(): reflect.TypeFor[flatPMA](),

@@ -43,8 +43,9 @@ type Offer struct {
 
 // Restore receives the bases of a checkpoint before gVisor loads it. It is separate from Memory, because a restore resets the control server.
 type Restore struct {
-	offer *Offer
-	set   *baseSet
+	offer    *Offer
+	set      *baseSet
+	prefetch prefetch
 }
 
 // Offer opens the bases for Begin.
@@ -84,12 +85,15 @@ func Begin(k *kernel.Kernel, c Checkpointer, r *Restore) (*Memory, error) {
 		omitted = r.offer.Extents
 	}
 	accountsOf(m.own).restore(omitted)
+	r.prefetch.running.Wait()
 	if r.set.own = m.own; r.offer.Copy {
 		defer r.set.close()
 		return m, r.set.load(r.offer.Extents)
 	}
-	used, err := m.switchTo(r.set, r.offer.Extents)
-	accountsOf(m.own).commit(used)
+	owner := r.prefetch.owner(k)
+	used, err := m.switchTo(r.set, r.offer.Extents, r.prefetch.copied)
+	r.prefetch.install(owner, used)
+	accountsOf(m.own).commit(bases.Union(append(used, r.prefetch.copied...)))
 	return m, err
 }
 
@@ -120,8 +124,9 @@ func (*Memory) MappedBytes(_ *struct{}, n *int64) error {
 
 // Saved lists the memory that Save has omitted. Base 0 is the sentry's memory file, and the guest's bases follow.
 type Saved struct {
-	Extents []bases.Extent
-	Token   int64
+	Extents    []bases.Extent
+	Token      int64
+	WorkingSet *bases.WorkingSet
 }
 
 // Save writes gVisor's checkpoint without the private memory. The caller must keep the guest frozen until it has copied that. It is one
@@ -137,7 +142,7 @@ func (m *Memory) Save(opts *control.SaveOpts, out *Saved) error {
 			out.Extents = append(out.Extents, part)
 		})
 	}
-	out.Token = m.token.Add(1)
+	out.Token, out.WorkingSet = m.token.Add(1), recorded.workingSet()
 	return m.gvisor.Checkpoint(opts, nil)
 }
 
@@ -157,7 +162,7 @@ func (m *Memory) Keep(names *[]string, t *bases.Table) error {
 	if t.Bases = *names; err != nil {
 		kept = shared
 	}
-	m.unmapAll()
+	eachSpace(m.k, space.unmap)
 	m.attach(kept)
 	return err
 }
@@ -185,7 +190,7 @@ func (m *Memory) Adopt(o *Offer, _ *struct{}) error {
 		return err
 	}
 	next.own = m.own
-	used, err := m.switchTo(next, o.Extents)
+	used, err := m.switchTo(next, o.Extents, nil)
 	for _, e := range used {
 		m.own.Decommit(fileRange(e.Span))
 	}

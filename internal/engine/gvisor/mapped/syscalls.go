@@ -15,6 +15,7 @@ import (
 func Install() {
 	compat.WrapNamed(separateProtections, "mprotect")
 	compat.WrapNamed(countBases, "sysinfo")
+	compat.WrapNamed(recorded.prctl, "prctl")
 }
 
 // setReadOnly records whether the mapping of a copy-on-write pma is read-only.

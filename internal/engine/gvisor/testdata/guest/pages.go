@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"unsafe"
+
+	"github.com/cloister-dev/cloister/internal/lib/workingset"
 )
 
 const page = 4096
@@ -51,8 +53,14 @@ func pages(args []string) string {
 		sibling = forkSleeper()
 	case "change": // seed
 		changeAreas(rand.New(rand.NewPCG(uint64(n), 0)))
-	case "rewrite":
-		for i := 0; i < len(areas[0]); i += page {
+	case "record": // a PID, or 0 to stop
+		if _, _, errno := syscall.Syscall(syscall.SYS_PRCTL, workingset.Option, uintptr(n), 0); errno != 0 {
+			return errno.Error()
+		}
+	case "setuid":
+		must(0, syscall.Setuid(n))
+	case "rewrite": // every nth page
+		for i := 0; i < len(areas[0]); i += max(n, 1) * page {
 			areas[0][i]++
 		}
 	case "drop":
