@@ -41,6 +41,10 @@ func TestMain(m *testing.M) {
 		runAsSignalTarget(os.Args[2])
 		return
 	}
+	if len(os.Args) > 1 && os.Args[1] == asAllocator {
+		runAsAllocator()
+		return
+	}
 	goleak.VerifyTestMain(m)
 }
 

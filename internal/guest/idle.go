@@ -12,6 +12,8 @@ import (
 const (
 	// idleDelay is how long the agent must be idle before it releases memory.
 	idleDelay = 2 * time.Second
+	// maxLateness is how late the timer of a running sandbox is expected to be.
+	maxLateness = time.Second
 	// minReleaseBytes is the minimum allocated since the last release that makes another worthwhile.
 	minReleaseBytes = 1 << 20
 )
@@ -43,15 +45,17 @@ func (r *idleReleaser) end() {
 		return
 	}
 	r.wg.Add(1)
+	since := time.Now()
 	r.timer = time.AfterFunc(idleDelay, func() {
 		defer r.wg.Done()
-		r.release()
+		r.release(since)
 	})
 }
 
-func (r *idleReleaser) release() {
+// release does nothing if the timer is late. The sandbox has then just been restored, and a client is waiting for it.
+func (r *idleReleaser) release(idleSince time.Time) {
 	r.mu.Lock()
-	if r.active > 0 {
+	if r.active > 0 || time.Since(idleSince) > idleDelay+maxLateness {
 		r.mu.Unlock()
 		return
 	}
