@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"os"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/guest/interpreter/kernel"
+	"github.com/cloister-dev/cloister/internal/lib/workingset"
 )
 
 // warmUpSocket exists only if the interpreter has preloaded Python. Only root can connect to it.
@@ -43,7 +45,19 @@ func (s *server) preload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, code := range []string{warmUpCell, preloadCell} {
+	if err = runHidden(ctx, k, env, warmUpCell, preloadCell); err == nil {
+		env = maps.Clone(env)
+		env["E2B_SANDBOX_ID"] += "-clone" // a first cell also reseeds the random generators
+		workingset.Record(k.PID(), func() { err = runHidden(ctx, k, env, warmUpCell, warmUpCell) })
+	}
+	if err != nil {
+		return err
+	}
+	return s.serveWarmUp(ctx, c, k)
+}
+
+func runHidden(ctx context.Context, k *kernel.Kernel, env map[string]string, cells ...string) error {
+	for _, code := range cells {
 		err := k.Run(ctx, kernel.Cell{Code: code, Env: env}, func(out kernel.Output) {
 			fmt.Fprintln(os.Stderr, out.Text, out.ErrorName, out.ErrorValue) // a library that fails here fails again when a cell imports it
 		})
@@ -51,7 +65,7 @@ func (s *server) preload(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.serveWarmUp(ctx, c, k)
+	return nil
 }
 
 func (s *server) serveWarmUp(ctx context.Context, c *codeContext, k *kernel.Kernel) error {

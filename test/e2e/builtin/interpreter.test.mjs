@@ -42,14 +42,22 @@ interpreterTest('large and irregular frames are displayed', async (s) => {
 test('pooled sandboxes are warmed up, which leaves no trace in their notebooks', () => {
   const drawn = new Set()
   const twoAreWarm = async (s) => {
+    const ranCell = await s.commands.run('find /run/kernel-*/cell -newer /run/e2b/.E2B_SANDBOX_ID', { user: 'root' })
     assert.deepEqual((await s.runCode('[len(In), len(Out), _ or None, "pandas" in dir()]')).results[0].json, [2, 0, null, false])
     await value(s, '41')
     assert.equal(await value(s, '_ + 1, Out[2]'), '(42, 41)')
-    const copiesPages = /rwxp.*heap/.test(await value(s, 'print(open("/proc/self/maps").read())'))
-    if (copiesPages) drawn.add(await value(s, 'import random; random.random()'))
+    if (ranCell.stdout) drawn.add(await value(s, 'import random; random.random()'))
     return drawn.size === 2
   }
   return eventually(() => using(Sandbox.create(), twoAreWarm), 'two warmed-up sandboxes with their own random numbers', 120_000)
+})
+
+interpreterTest('the preload succeeds, and leaves few mapped files and no writable code', async (s) => {
+  assert.doesNotMatch(await s.files.read('/var/log/interpreter.log'), /Error/)
+  const maps = await value(s, 'print(open("/proc/self/maps").read())')
+  assert.doesNotMatch(maps, /rwxp.*heap/)
+  if (process.arch === 'x64') assert.doesNotMatch(maps, /libz\.so/)
+  assert.equal(await value(s, 'import zlib\nzlib.decompress(zlib.compress(b"a")).decode()'), 'a')
 })
 
 interpreterTest("R's start script does not overwrite variables", async (s) => {

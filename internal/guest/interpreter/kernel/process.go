@@ -58,6 +58,9 @@ func newProcess(cwd string, env map[string]string) (*process, error) {
 	return p, nil
 }
 
+// PID returns the ID of the kernel's process.
+func (p *process) PID() int { return p.pid }
+
 func (p *process) path(name string) string { return filepath.Join(p.dir, name) }
 
 // start runs a command through a shell, which searches the sandbox's PATH.

@@ -5,8 +5,6 @@ It runs ipykernel's kernel and shell without their ZeroMQ sockets, whose threads
 import asyncio
 import base64
 import functools
-import gc
-import io
 import json
 import logging
 import os
@@ -113,8 +111,6 @@ def ignore(*_):
 
 
 class Kernel(IPythonKernel):
-    skip_warm_up = None  # set from preload until the next cell
-
     async def run_cell(self, code):
         try:
             signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -128,26 +124,14 @@ class Kernel(IPythonKernel):
             signal.signal(signal.SIGINT, ignore)
 
     def warm_up(self):
-        """Touches the memory that most uses of pandas need: to read a table, compute with a column, and display the result."""
-        import pandas
+        import cloister_preload
 
-        frame = pandas.read_csv(io.StringIO("s,n,x\na,3,0.5\nb,4,1.5"))
-        self.shell.display_formatter.format(frame)
-        return pandas.DataFrame({"n": [3, 4]}).n.sum()
+        return cloister_preload.warm_up(self.shell)
 
     def preload(self):
-        """Does the slow first-time work of the usual libraries before a template's checkpoint."""
-        import cloister_memory
-        import matplotlib.pyplot as plt
-        import pandas
+        import cloister_preload
 
-        frame = pandas.read_csv(io.StringIO("a,b\n1,2.5"))
-        for value in (frame.describe(), frame.plot().figure):
-            self.shell.display_formatter.format(value)
-        plt.close("all")
-        gc.collect()
-        gc.freeze()  # A collection would write to, and so copy, the pages that sandboxes share.
-        self.skip_warm_up = functools.partial(cloister_memory.copy_chunks, cloister_memory.copy_pages())
+        cloister_preload.preload(self.shell)
 
 
 def create_kernel():
@@ -184,12 +168,8 @@ async def serve(directory):
         kernel.session.send(None, "finished")
         if not await requests.get():
             break
-        code = read("cell")
-        if kernel.skip_warm_up and not code.startswith(HIDDEN):  # A user is waiting, so time matters more than memory.
-            kernel.skip_warm_up()
-        kernel.skip_warm_up = None
         apply_env(read("env"))
-        await kernel.run_cell(code)
+        await kernel.run_cell(read("cell"))
     os._exit(0)  # without waiting for the user's threads
 
 
