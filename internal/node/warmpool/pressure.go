@@ -15,6 +15,8 @@ const (
 	pressurePercent = 10
 	// minAvailablePercent is the minimum available memory, in percent.
 	minAvailablePercent = 5
+	// Above ampleAvailablePercent, stalls are ignored. The host also counts those of a sandbox that is at its own limit.
+	ampleAvailablePercent = 50
 )
 
 // MemoryPressure reports whether this host is low on memory: tasks stall on it, or little is available. Unreadable values are ignored.
@@ -25,10 +27,10 @@ func MemoryPressure() bool {
 }
 
 func underPressure(psi, info []byte) bool {
-	if v, ok := psiAverage(psi); ok && v >= pressurePercent {
-		return true
-	}
 	total, available := MeminfoKiB(info, "MemTotal"), MeminfoKiB(info, "MemAvailable")
+	if v, ok := psiAverage(psi); ok && v >= pressurePercent {
+		return available <= total*ampleAvailablePercent/100
+	}
 	return total > 0 && available < total*minAvailablePercent/100
 }
 
