@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -226,19 +227,32 @@ func Flags(fs *pflag.FlagSet) {
 	Default().register(fs)
 }
 
+// flagSpec has the parsed tags of a field of Config.
+type flagSpec struct {
+	field      int
+	name, help string
+	secret     bool
+}
+
+// flagSpecs is cached, because each start of the CLI registers the settings for a dozen commands.
+var flagSpecs = sync.OnceValue(func() (all []flagSpec) { //nolint:gochecknoglobals // a cache
+	for f := range reflect.TypeFor[Config]().Fields() {
+		if name := f.Tag.Get("name"); f.IsExported() {
+			all = append(all, flagSpec{f.Index[0], name, f.Tag.Get("help") + " [" + envName(name) + "]", isSecret(f.Tag)})
+		}
+	}
+	return all
+})
+
 // register binds c's fields to flags in fs.
 func (c *Config) register(fs *pflag.FlagSet) {
 	v := reflect.ValueOf(c).Elem()
-	for i := range v.NumField() {
-		if !v.Type().Field(i).IsExported() {
-			continue
-		}
-		tag := v.Type().Field(i).Tag
-		name, help := tag.Get("name"), tag.Get("help")+" ["+envName(tag.Get("name"))+"]"
-		if isSecret(tag) {
+	for _, spec := range flagSpecs() {
+		name, help := spec.name, spec.help
+		if spec.secret {
 			fs.String(name+fileSuffix, "", "`file` that contains "+name+" ["+envName(name+fileSuffix)+"]")
 		}
-		switch at := v.Field(i).Addr().Interface().(type) {
+		switch at := v.Field(spec.field).Addr().Interface().(type) {
 		case *string:
 			fs.StringVar(at, name, *at, help)
 		case *bool:
