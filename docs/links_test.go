@@ -53,11 +53,15 @@ func TestBrokenLinksAreFound(t *testing.T) {
 func brokenLinks(t *testing.T, tree fs.FS) []string {
 	t.Helper()
 	names, pages := readPages(t, tree)
+	headings := map[string][]string{}
+	for name, text := range pages {
+		headings[name] = anchors(text)
+	}
 	var broken []string
 	for _, name := range names {
 		for _, match := range link.FindAllStringSubmatch(inlineCode.ReplaceAllString(pages[name], ""), -1) {
 			target := match[1] + match[2] + match[3]
-			if problem := checkLink(tree, pages, name, target); problem != "" {
+			if problem := checkLink(tree, headings, name, target); problem != "" {
 				broken = append(broken, fmt.Sprintf("%s: %s: %s", name, target, problem))
 			}
 		}
@@ -66,7 +70,7 @@ func brokenLinks(t *testing.T, tree fs.FS) []string {
 }
 
 // checkLink returns what is wrong with a link on the page from, or "".
-func checkLink(tree fs.FS, pages map[string]string, from, target string) string {
+func checkLink(tree fs.FS, headings map[string][]string, from, target string) string {
 	u, err := url.Parse(target)
 	if err != nil {
 		return err.Error()
@@ -81,7 +85,7 @@ func checkLink(tree fs.FS, pages map[string]string, from, target string) string 
 	if _, err := fs.Stat(tree, file); err != nil {
 		return "no such file"
 	}
-	if text, markdown := pages[file]; markdown && u.Fragment != "" && !slices.Contains(anchors(text), u.Fragment) {
+	if known, markdown := headings[file]; markdown && u.Fragment != "" && !slices.Contains(known, u.Fragment) {
 		return "no such heading"
 	}
 	return ""

@@ -59,7 +59,8 @@ func runNode(t *testing.T, dir string, env []string, args ...string) {
 	programs := filepath.Join(dir, "node_modules", ".bin")
 	cmd := exec.CommandContext(ctx, filepath.Join(programs, "node"), append([]string{"--test", "--test-concurrency=1", "--test-reporter=spec"}, args...)...)
 	cmd.Dir = dir
-	cmd.Env = append(slices.Clip(env), "PATH="+programs+":"+os.Getenv("PATH")) //nolint:forbidigo // The host's tools come last.
+	cmd.Env = append(slices.Clip(env), "PATH="+programs+":"+os.Getenv("PATH"))                    //nolint:forbidigo // The host's tools come last.
+	cmd.Env = append(cmd.Env, "NODE_COMPILE_CACHE="+filepath.Join(dir, "node_modules", ".cache")) // tests start E2B's CLI many times
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -30,6 +30,8 @@ type Options struct {
 	// MaxChanges limits the unacknowledged changes that are retained. 0 means 100,000. The oldest are dropped first, and the server then
 	// needs a full report.
 	MaxChanges int
+	// NoReserve omits the disk space that lets the journal work on a full disk. It is for tests that create hundreds of journals.
+	NoReserve bool
 }
 
 // ErrDamaged means that the journal's file is corrupt.
@@ -92,7 +94,9 @@ func (j *Journal) open(ctx context.Context) error {
 	if err := migrate(ctx, j.conn); err != nil {
 		return err
 	}
-	_ = j.reserve(ctx) // the journal must open even if the disk is already full
+	if !j.opt.NoReserve {
+		_ = j.reserve(ctx) // the journal must open even if the disk is already full
+	}
 	if err := j.stmt.prepare(ctx, j.conn); err != nil {
 		return err
 	}
