@@ -4,5 +4,5 @@
 // such a page stays allocated as a hole, with one reference more than it has users. gVisor therefore counts references as usual, never
 // takes the page for a writer's own, and copies it on the first write. See docs/decisions/shared-memory.md.
 //
-// Lock order: Memory.adopting, Memory.mu, an address space's metadataMu and activeMu, baseSet.mu, the memory file's mutex.
+// Lock order: Memory.adopting, Memory.mu or recording.mu, an address space's metadataMu and activeMu, baseSet.mu, the memory file's mutex.
 package mapped
