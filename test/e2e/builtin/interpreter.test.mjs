@@ -88,7 +88,7 @@ interpreterTest('figures have chart data', async (s) => {
   assert.match((await chart('pd.Series([1, 2, 3], pd.date_range("2024-03-01", periods=3)).plot()')).elements[0].points[1][0], /^2024-03-02T/)
   assert.equal((await chart('plt.title("雨 あ 비")')).title, '雨 あ 비') // without a warning about missing glyphs
   assert.deepEqual((await chart('plt.pie([3, 1])')).elements.map((e) => e.angle), [270, 90])
-  for (const option of ['vert=True', 'vert=False', 'patch_artist=True']) {
+  for (const option of ['vert=True', 'vert=False', 'patch_artist=True', 'notch=True', 'showmeans=True']) {
     assert.deepEqual((await chart(`plt.boxplot([1, 2, 3, 4, 50], labels=["x"], ${option})`)).elements, [
       { label: 'x', min: 1, first_quartile: 2, median: 3, third_quartile: 4, max: 4, outliers: [50] },
     ])
@@ -160,6 +160,11 @@ interpreterTest('sandboxes and forks draw their own random numbers, unless the u
     assert.deepEqual(await equalDraws(fork), [0, 6])
     assert.equal(await value(fork, 'kept'), '7')
   })
+})
+
+interpreterTest('a fork reseeds a reloaded module', async (s) => {
+  await value(s, 'import importlib, random\n_ = importlib.reload(random)')
+  await using((await s.fork())[0], async (fork) => assert.notEqual(await value(fork, 'random.random()'), await value(s, 'random.random()')))
 })
 
 interpreterTest('a kernel that dies gives the reason and restarts', async (s) => {

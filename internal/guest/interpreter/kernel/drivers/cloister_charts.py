@@ -114,6 +114,10 @@ def bars(axes):
             yield {"label": label(bar.get_xy()[across] + size[across] / 2), "group": name_of(group, f"Group {i}"), "value": size[1 - across]}
 
 
+def is_mean(marker):
+    return round(marker.get_zorder() % 1, 6) == 0.1  # matplotlib draws it that far above its box
+
+
 def boxes(axes):
     """Recognizes boxes by their shape, because matplotlib does not retain their statistics."""
     strokes = [line.get_xydata() for line in axes.lines if line.get_linestyle() != "None"]
@@ -128,17 +132,18 @@ def boxes(axes):
         def centered(shapes):
             return [shape for shape in shapes if len(shape) and abs(shape[:, across].mean() - center) < 1e-9]
 
-        whiskers = [s[1, along] for s in centered(segments) if s[0, across] == s[1, across]]
+        stems = [s[:, along] for s in centered(segments) if s[0, across] == s[1, across]]  # from a quartile outward
         crossbars = [s[0, along] for s in centered(segments) if s[0, across] != s[1, across]]  # the caps, if any, and then the median
-        if len(whiskers) != 2 or not crossbars:
+        if len(stems) != 2 or not crossbars:
             continue
-        markers = centered(line.get_xydata() for line in axes.lines if line.get_linestyle() == "None")
+        quartiles, whiskers = zip(*stems)
+        markers = centered(line.get_xydata() for line in axes.lines if line.get_linestyle() == "None" and not is_mean(line))
         yield {
             "label": labeler((axes.xaxis, axes.yaxis)[across])(center),
             "min": min(whiskers),
-            "first_quartile": outline[:, along].min(),
+            "first_quartile": min(quartiles),
             "median": crossbars[2 if len(crossbars) > 2 else 0],
-            "third_quartile": outline[:, along].max(),
+            "third_quartile": max(quartiles),
             "max": max(whiskers),
             "outliers": [at for shape in markers for at in shape[:, along] if not min(whiskers) <= at <= max(whiskers)],
         }

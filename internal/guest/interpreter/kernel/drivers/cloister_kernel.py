@@ -32,9 +32,19 @@ class Generator:
     """A module's global random generator. A new sandbox reseeds it, unless the user has seeded it."""
 
     def __init__(self, module, set_state):
-        self.seed, self.seeded = module.seed, False
-        for name in ("seed", set_state):
-            setattr(module, name, self.watch(getattr(module, name), module))
+        self.module, self.set_state = module, set_state
+        self.install()
+
+    def install(self):
+        self.seed, self.seeded = self.module.seed, False
+        for name in ("seed", self.set_state):
+            setattr(self.module, name, self.watch(getattr(self.module, name), self.module))
+
+    def reseed(self):
+        if getattr(self.module.seed, "__self__", None) is not None:  # A reload has replaced the wrappers with methods.
+            self.install()
+        if not self.seeded:
+            self.seed()
 
     def watch(self, function, module):
         @functools.wraps(function)
@@ -57,8 +67,7 @@ except ImportError:
 
 def reseed():
     for generator in generators:
-        if not generator.seeded:
-            generator.seed()
+        generator.reseed()
     tempfile._name_sequence = None
     if "ssl" in sys.modules:
         sys.modules["ssl"].RAND_add(os.urandom(48), 48)
