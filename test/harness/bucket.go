@@ -15,7 +15,11 @@ func (c *Cluster) ServeBucket(at string) gofakes3.Backend {
 	if err := backend.CreateBucket("kept"); err != nil {
 		c.tb.Fatal(err)
 	}
-	l, err := c.Lab.Machine("s3").Listen(c.tb.Context(), at)
+	host := c.Lab.Machine("s3")
+	for name := range c.Lab.machines { // an ARP lookup from before the host existed would also fail new connections
+		c.Lab.ip("-n", c.Lab.prefix+name, "neigh", "flush", "to", host.Addr.String())
+	}
+	l, err := host.Listen(c.tb.Context(), at)
 	if err != nil {
 		c.tb.Fatal(err)
 	}
