@@ -162,6 +162,16 @@ interpreterTest('sandboxes and forks draw their own random numbers, unless the u
   })
 })
 
+interpreterTest('pager output is a result', async (s) => {
+  assert.match((await s.runCode('len?')).results[0].text, /number of items/)
+  assert.match((await s.runCode('%prun sum(range(9))')).results[0].text, /function calls/)
+})
+
+interpreterTest('the caps of error bars are not series', async (s) => {
+  const cell = await s.runCode('import matplotlib.pyplot as plt\nplt.errorbar([1, 2], [3, 4], yerr=0.5, capsize=3);')
+  assert.deepEqual(cell.results[0].chart.elements.map((e) => e.points), [[[1, 3], [2, 4]]])
+})
+
 interpreterTest('a fork reseeds a reloaded module', async (s) => {
   await value(s, 'import importlib, random\n_ = importlib.reload(random)')
   await using((await s.fork())[0], async (fork) => assert.notEqual(await value(fork, 'random.random()'), await value(s, 'random.random()')))

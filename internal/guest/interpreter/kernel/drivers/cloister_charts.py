@@ -3,7 +3,7 @@ import re
 
 from matplotlib import dates
 from matplotlib.collections import PathCollection
-from matplotlib.container import BarContainer
+from matplotlib.container import BarContainer, ErrorbarContainer
 from matplotlib.patches import PathPatch, Wedge
 
 
@@ -85,7 +85,8 @@ def points(axes, pairs):
 
 
 def lines(axes):
-    drawn = [line for line in axes.lines if len(line.get_xydata()) and line.get_transform() == axes.transData]
+    caps = {cap for group in axes.containers if isinstance(group, ErrorbarContainer) for cap in group.lines[1]}
+    drawn = [line for line in axes.lines if line not in caps and len(line.get_xydata()) and line.get_transform() == axes.transData]
     for i, line in enumerate(drawn):
         yield {"label": name_of(line, f"Line {i}"), "points": points(axes, line.get_xydata())}
 

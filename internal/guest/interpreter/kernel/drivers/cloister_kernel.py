@@ -146,6 +146,7 @@ class Kernel(IPythonKernel):
 def create_kernel():
     config = Config()
     config.IPKernelApp.name = "ipykernel"  # Libraries detect a notebook by this section.
+    config.InteractiveShell.display_page = True  # The SDKs have no pager.
     config.HistoryManager.enabled = False
     config.PlainTextFormatter.max_seq_length = 100_000
     os.environ.setdefault("MPLBACKEND", "module://matplotlib_inline.backend_inline")
