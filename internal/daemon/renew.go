@@ -38,14 +38,23 @@ func (m *memberRole) renew(ctx context.Context) {
 			continue
 		}
 		m.logRenewalError(ctx, err)
-		pause := maxRenewDelay
-		if left := time.Until(m.identity.Expires()); left > 0 {
-			pause = min(maxRenewDelay, max(left/10, time.Second))
-		}
+		pause := renewDelay(time.Until(m.identity.Expires()), err)
 		if !sleepUntil(ctx, time.Now().Add(pause)) {
 			return
 		}
 	}
+}
+
+// renewDelay returns the delay after a failed renewal. It is shortest around the certificate's expiry, at which left is 0.
+func renewDelay(left time.Duration, err error) time.Duration {
+	if left <= 0 && renewalRejected(err) {
+		return maxRenewDelay
+	}
+	return min(maxRenewDelay, max(left.Abs()/10, time.Second))
+}
+
+func renewalRejected(err error) bool {
+	return errors.Is(err, errdefs.ErrDenied) || errors.Is(err, errdefs.ErrNotFound)
 }
 
 // untilRenewal waits until the certificate should be renewed. It returns false if ctx is done first. Older servers never request an early
@@ -80,7 +89,7 @@ func (m *memberRole) renewalRequested(ctx context.Context) bool {
 func (m *memberRole) logRenewalError(ctx context.Context, err error) {
 	switch {
 	case ctx.Err() != nil:
-	case errors.Is(err, errdefs.ErrDenied), errors.Is(err, errdefs.ErrNotFound):
+	case renewalRejected(err):
 		m.log.ErrorContext(ctx, "the server rejected the certificate renewal: this host is no longer a member; run `cloister join` with a new token",
 			slog.Any("err", err))
 	case time.Now().After(m.identity.Expires()):
