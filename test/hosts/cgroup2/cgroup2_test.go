@@ -1,13 +1,15 @@
 // Package cgroup2_test runs the tests of internal/engine/cgroup and internal/engine/gvisor on cgroup v2. On a v2 host they run directly. On
-// any other host they run in a VM under QEMU's emulator, which needs no KVM.
+// any other host they run in two VMs under QEMU's emulator, which needs no KVM. Each VM has one CPU and a clock that counts instructions,
+// so that a slow host causes no timeouts in the tests.
 //
-// The VM has Debian's kernel, an initramfs with the emulator's init and the modules, and a disk with the test binaries and the test guest.
-// Each test in the VM becomes a subtest here. The kernel package is unpacked once, into the user's cache. Everything else is temporary.
+// A VM has Debian's kernel, an initramfs with the emulator's init and the modules, and a disk with the test binaries and the test guest.
+// Each test in a VM becomes a subtest here. The kernel package is unpacked once, into the user's cache. Everything else is temporary.
 package cgroup2_test
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -50,9 +52,21 @@ func TestEngine(t *testing.T) {
 		emulator.Output(t, filepath.Join("..", "..", ".."), "go", "test", "-count=1", "-tags="+testTag, "./internal/engine/cgroup", "./internal/engine/gvisor")
 		return
 	}
+	bin := buildTests(t)
+	for i, suite := range splitSuite(t, bin) {
+		t.Run(fmt.Sprint("vm", i+1), func(t *testing.T) {
+			t.Parallel()
+			runVM(t, bin, suite)
+		})
+	}
+}
+
+// runVM boots a VM that runs the commands of suite, and reports their results.
+func runVM(t *testing.T, bin string, suite []string) {
+	t.Helper()
 	m := emulator.New(t, "veth")
-	m.Silence = silence
-	root := makeRoot(t, m)
+	m.Paced, m.Silence = true, silence
+	root := makeRoot(t, m, bin, suite)
 	m.MakeDisk(t, root, diskSize)
 	err := m.Boot(t, patience)
 	if errors.Is(err, context.DeadlineExceeded) { // tests have timeouts of their own: the emulator has stalled
@@ -65,7 +79,7 @@ func TestEngine(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	report(t, m)
+	report(t, m, suite)
 }
 
 // ownVersion2 reports whether the host has the memory controller on cgroup v2.
@@ -74,32 +88,57 @@ func ownVersion2() bool {
 	return err == nil && strings.Contains(string(controllers), "memory")
 }
 
-// makeRoot creates the initial contents of the VM's disk.
-func makeRoot(t *testing.T, m *emulator.Machine) string {
+// buildTests compiles the test binaries and the test guest, and returns their directory.
+func buildTests(t *testing.T) string {
+	t.Helper()
+	const (
+		cgroup = "github.com/cloister-dev/cloister/internal/engine/cgroup"
+		engine = "github.com/cloister-dev/cloister/internal/engine/gvisor"
+	)
+	bin := emulator.MakeDir(t, filepath.Join(t.TempDir(), "bin"))
+	emulator.Output(t, ".", "go", "build", "-ldflags=-s -w", "-o", filepath.Join(bin, "guest"), engine+"/testdata/guest")
+	emulator.Output(t, ".", "go", "test", "-c", "-vet=off", "-tags="+testTag, "-ldflags=-s -w", "-o", filepath.Join(bin, "engine.test"), engine)
+	emulator.Output(t, ".", "go", "test", "-c", "-vet=off", "-tags="+testTag, "-ldflags=-s -w", "-o", filepath.Join(bin, "cgroup.test"), cgroup)
+	return bin
+}
+
+// splitSuite returns the lines of /suite for two VMs that take about equally long. The first runs the conformance tests, and a third
+// of the other engine tests.
+func splitSuite(t *testing.T, bin string) [2][]string {
+	t.Helper()
+	var first, second []string
+	for i, name := range strings.Fields(emulator.Output(t, bin, "./engine.test", "-test.list=^(Test|Fuzz)")) {
+		if i%3 == 0 || name == "TestEngine" {
+			first = append(first, name)
+		} else {
+			second = append(second, name)
+		}
+	}
+	flags := " -test.v -test.timeout=" + suitePatience.String()
+	engine := func(names []string) string {
+		return "engine /bin/engine.test" + flags + " -test.run=^(" + strings.Join(names, "|") + ")$ -test.skip=^TestEngineParked$|" + leaveOut
+	}
+	return [2][]string{
+		{"cgroup /bin/cgroup.test" + flags, engine(first), "parked /bin/engine.test" + flags + " -test.run=" + parked},
+		{engine(second)},
+	}
+}
+
+// makeRoot creates the initial contents of a VM's disk.
+func makeRoot(t *testing.T, m *emulator.Machine, bin string, suite []string) string {
 	t.Helper()
 	root := m.File("root")
-	for _, d := range []string{"dev", "proc", "sys", "run", "etc", "bin"} {
+	for _, d := range []string{"dev", "proc", "sys", "run", "etc"} {
 		emulator.MakeDir(t, filepath.Join(root, d))
 	}
 	if err := os.Chmod(emulator.MakeDir(t, filepath.Join(root, "tmp")), os.ModeSticky|0o777); err != nil {
 		t.Fatal(err)
 	}
-	const (
-		cgroup = "github.com/cloister-dev/cloister/internal/engine/cgroup"
-		engine = "github.com/cloister-dev/cloister/internal/engine/gvisor"
-	)
-	bin := filepath.Join(root, "bin")
-	emulator.Output(t, ".", "go", "build", "-ldflags=-s -w", "-o", filepath.Join(bin, "guest"), engine+"/testdata/guest")
-	emulator.Output(t, ".", "go", "test", "-c", "-tags="+testTag, "-ldflags=-s -w", "-o", filepath.Join(bin, "engine.test"), engine)
-	emulator.Output(t, ".", "go", "test", "-c", "-tags="+testTag, "-ldflags=-s -w", "-o", filepath.Join(bin, "cgroup.test"), cgroup)
-	if err := os.Link(m.File("init"), filepath.Join(bin, "sleep")); err != nil {
+	emulator.Output(t, ".", "cp", "-rl", bin, root)
+	if err := os.Link(m.File("init"), filepath.Join(root, "bin", "sleep")); err != nil {
 		t.Fatal(err)
 	}
-	flags := " -test.v -test.timeout=" + suitePatience.String()
-	suite := "cgroup /bin/cgroup.test" + flags + "\n" +
-		"engine /bin/engine.test" + flags + " -test.skip=^TestEngineParked$|" + leaveOut + "\n" +
-		"parked /bin/engine.test" + flags + " -test.run=" + parked + "\n"
-	if err := os.WriteFile(filepath.Join(root, "suite"), []byte(suite), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(root, "suite"), []byte(strings.Join(suite, "\n")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return root
@@ -135,7 +174,7 @@ func parseResults(results string) []vmTest {
 }
 
 // report makes a subtest of each test that ran in the VM. Failures come last, where the runner's summary finds them.
-func report(t *testing.T, m *emulator.Machine) {
+func report(t *testing.T, m *emulator.Machine, suite []string) {
 	t.Helper()
 	console, results := text(t, m.File("console")), text(t, m.File("results"))
 	var failed []vmTest
@@ -152,7 +191,8 @@ func report(t *testing.T, m *emulator.Machine) {
 	if strings.Contains(results, "--- SKIP") {
 		t.Errorf("a test was skipped in the VM:\n%s", results)
 	}
-	for _, run := range []string{"cgroup", "engine", "parked"} {
+	for _, line := range suite {
+		run, _, _ := strings.Cut(line, " ")
 		if len(failed) == 0 && !strings.Contains(results, "\n== "+run+": status 0\n") {
 			t.Errorf("the %s tests failed; the end of the output:\n%s\nand of the console:\n%s", run, last(results), last(console))
 			break
