@@ -55,7 +55,7 @@ func writeLayer(out *os.File, tree io.Reader, disk *os.File) error {
 	if err := unix.Fstat(int(disk.Fd()), &st); err != nil {
 		return err
 	}
-	w := &layerWriter{out: out, disk: disk, diskSize: uint64(max(st.Size, 0))}
+	w := &layerWriter{out: out, disk: disk, diskSize: uint64(max(st.Size, 0)), buf: make([]byte, 1<<20)}
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		if err := w.entry(entries[name]); err != nil {
 			return fmt.Errorf("layer entry %.200q: %w", name, err)
@@ -250,6 +250,7 @@ type layerWriter struct {
 	out, disk *os.File
 	diskSize  uint64
 	at        int64 // in out
+	buf       []byte
 }
 
 func (w *layerWriter) entry(e *layerEntry) error {
@@ -279,7 +280,7 @@ func (w *layerWriter) copy(s segment) error {
 		return err
 	}
 	part := io.NewSectionReader(w.disk, int64(s.disk), int64(s.end-s.start)) //nolint:gosec // as above
-	_, err := io.CopyBuffer(struct{ io.Writer }{w.out}, part, make([]byte, 1<<20))
+	_, err := io.CopyBuffer(struct{ io.Writer }{w.out}, part, w.buf)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
 // describeLayer returns what a layer holds, one line per entry.
@@ -113,6 +115,39 @@ func TestSaveLayer(t *testing.T) {
 	}
 	if got := w.ask(t, "host"); got != "box-1" {
 		t.Errorf("after a failed save: %s", got)
+	}
+}
+
+// TestLayerOfSmallFiles checks that a file needs no buffer of its own. A package installation writes tens of thousands.
+func TestLayerOfSmallFiles(t *testing.T) {
+	const files, maxPerFile = 1000, 64 << 10
+	var tree bytes.Buffer
+	w := tar.NewWriter(&tree)
+	content := append(binary.LittleEndian.AppendUint64(nil, 1), make([]byte, segmentBytes)...)
+	binary.NativeEndian.PutUint64(content[16:], 1) // the end of the one segment
+	var err error
+	for i := range files {
+		err = errors.Join(err, w.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: fmt.Sprint("./", i), Size: int64(len(content))}))
+		_, _ = w.Write(content) // the next call reports an error
+	}
+	dir := t.TempDir()
+	disk, diskErr := os.Create(filepath.Join(dir, "disk"))
+	out, outErr := os.Create(filepath.Join(dir, "layer"))
+	defer closefds.All([]*os.File{disk, out})
+	if err := errors.Join(err, w.Close(), diskErr, outErr, disk.Truncate(1)); err != nil {
+		t.Fatal(err)
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	if err := writeLayer(out, &tree, disk); err != nil {
+		t.Fatal(err)
+	}
+	runtime.ReadMemStats(&after)
+	if got := (after.TotalAlloc - before.TotalAlloc) / files; got > maxPerFile {
+		t.Errorf("allocated %d bytes per file, want at most %d", got, maxPerFile)
+	}
+	if got := len(readLayerNames(t, out)); got != files {
+		t.Errorf("the layer has %d files, want %d", got, files)
 	}
 }
 
