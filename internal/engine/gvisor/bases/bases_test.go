@@ -106,6 +106,19 @@ func FuzzTable(f *testing.F) {
 	})
 }
 
+func TestWorkingSetLimit(t *testing.T) {
+	var runs []Extent
+	for i := range int64(4097) {
+		runs = append(runs, extent(2*i, 2*i+1, 0))
+	}
+	if got := NewWorkingSet(runs[:4096], nil).Pages(); !slices.Equal(got, runs[:4096]) {
+		t.Errorf("got %d of 4,096 runs", len(got))
+	}
+	if got := NewWorkingSet(runs, nil).Pages(); got != nil {
+		t.Errorf("got %d of 4,097 runs, want none", len(got))
+	}
+}
+
 // FuzzWorkingSet checks that accepted runs are valid extents with one encoding, and that Partition loses no page.
 func FuzzWorkingSet(f *testing.F) {
 	f.Add(NewWorkingSet([]Extent{extent(1, 2, 0), extent(4, 9, 0)}, nil).Runs)
