@@ -42,6 +42,7 @@ const (
 )
 
 func TestEngine(t *testing.T) {
+	t.Parallel()
 	if os.Geteuid() != 0 {
 		if os.Getenv("REQUIRE_HOSTS") == "1" { //nolint:forbidigo // a setting of test runs alone
 			t.Fatal("needs root")
