@@ -1,10 +1,12 @@
-package client
+package client_test
 
 import (
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/cloister-dev/cloister/client"
 )
 
 // TestLocalhostSubdomainsUseLoopback connects through a subdomain of localhost to a server on each loopback address, with HTTP_PROXY
@@ -28,7 +30,7 @@ func TestLocalhostSubdomainsUseLoopback(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := New("http://api.cloister.localhost:"+port, "k")
+		c := client.New("http://api.cloister.localhost:"+port, "k")
 		defer c.Close()
 		if _, err := c.GetStatus(t.Context()); err != nil {
 			t.Errorf("%s: %v", host, err)

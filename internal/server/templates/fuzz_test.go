@@ -1,4 +1,4 @@
-package templates
+package templates_test
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 func TestParseName(t *testing.T) {
@@ -21,12 +22,12 @@ func TestParseName(t *testing.T) {
 		{"x_y.z", "x_y.z"},
 	}
 	for _, tt := range tests {
-		if got, err := ParseName(tt.in); err != nil || got.String() != tt.want {
+		if got, err := templates.ParseName(tt.in); err != nil || got.String() != tt.want {
 			t.Errorf("%q: %q, %v", tt.in, got, err)
 		}
 	}
 	for _, in := range []string{"", ":", "a:", ":a", "/", "a/", "/a", "a/b/c", "a b", "-a", "a-", "a:b:c", "../a", "a/..", "ä", strings.Repeat("a", 129)} {
-		if got, err := ParseName(in); !errors.Is(err, errdefs.ErrInvalid) {
+		if got, err := templates.ParseName(in); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Errorf("%q was parsed as %q, %v", in, got, err)
 		}
 	}
@@ -37,14 +38,14 @@ func FuzzParseName(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		n, err := ParseName(s)
+		n, err := templates.ParseName(s)
 		if err != nil {
 			if !errors.Is(err, errdefs.ErrInvalid) || len(err.Error()) > 1000 {
 				t.Fatalf("%q: %v", s, err)
 			}
 			return
 		}
-		again, err := ParseName(n.String())
+		again, err := templates.ParseName(n.String())
 		if err != nil || again != n {
 			t.Fatalf("%q is read as %+v and then as %+v, %v", s, n, again, err)
 		}
