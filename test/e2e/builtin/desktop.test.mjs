@@ -34,6 +34,13 @@ test('the desktop SDK', (t) =>
       await s.stream.stop()
     })
 
+    await t.test('the VNC server has few descriptors to probe for each client', async () => {
+      await eventually(() => s.commands.run('! pgrep -x x11vnc').catch(() => false), 'the exit of the last server')
+      await s.stream.start({ requireAuth: true })
+      assert.equal((await s.commands.run('prlimit --pid "$(pgrep -ox x11vnc)" --nofile --output SOFT --noheadings')).stdout.trim(), '1024')
+      await s.stream.stop()
+    })
+
     await t.test('clicks and types in a browser', async () => {
       await s.updateNetwork({ allowInternetAccess: false })
       await s.files.write('page.html', '<title>loaded</title><textarea style="width:100%;height:95vh" oninput="document.title=this.value"></textarea>')

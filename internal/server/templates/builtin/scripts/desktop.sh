@@ -19,3 +19,11 @@ END
 
 # Without a panel configuration, the first session opens a dialog.
 cp /etc/xdg/xfce4/panel/default.xml /etc/xdg/xfce4/xfconf/xfce-perchannel-xml/xfce4-panel.xml
+
+# For each client, x11vnc probes every possible file descriptor. At the sandbox's limit of a million, that takes about a minute.
+cat >/usr/local/bin/x11vnc <<'END'
+#!/bin/sh
+ulimit -Sn 1024
+exec /usr/bin/x11vnc "$@"
+END
+chmod 755 /usr/local/bin/x11vnc
