@@ -172,6 +172,71 @@ interpreterTest('the caps of error bars are not series', async (s) => {
   assert.deepEqual(cell.results[0].chart.elements.map((e) => e.points), [[[1, 3], [2, 4]]])
 })
 
+interpreterTest('a pandas time series has its local times, without a time zone', async (s) => {
+  const cell = await s.runCode('import pandas as pd\npd.Series([1, 2], pd.date_range("2024-03-01 09:00", periods=2, freq="H", tz="Asia/Tokyo")).plot();')
+  assert.deepEqual(cell.results[0].chart.elements[0].points, [['2024-03-01T09:00:00', 1], ['2024-03-01T10:00:00', 2]])
+})
+
+interpreterTest('images of every mode are displayed', async (s) => {
+  for (const mode of ['CMYK', 'F', 'I', 'I;16', 'LAB', 'YCbCr']) {
+    const cell = await s.runCode(`from PIL import Image\ni = Image.new("${mode}", (2, 2))\ni.save("i.tiff")\ni.show()\ni`)
+    assert.deepEqual([cell.error, cell.logs.stderr, cell.results.map((r) => r.png?.slice(0, 5))], [undefined, [], ['iVBOR', 'iVBOR', 'iVBOR']], mode)
+  }
+})
+
+interpreterTest('a running cell continues in the parent of a fork, and is interrupted in the fork and by a pause', async (s) => {
+  const code = 'import os, time\nstep = "waiting"\nprint(step)\nwhile not os.path.exists("go"): time.sleep(0.02)\nos.remove("go")\nstep = "done"'
+  const start = () => new Promise((started) => {
+    const cell = s.runCode(code, { timeoutMs: 180_000, onStdout: () => started({ cell }) }).catch((error) => ({ error }))
+  })
+  const forked = await start()
+  assert.equal(await using((await s.fork())[0], (fork) => value(fork, 'step')), 'waiting')
+  await s.files.write('go', '')
+  assert.equal((await forked.cell).error, undefined)
+  assert.equal(await value(s, 'step'), 'done')
+  const paused = await start()
+  await s.pause()
+  assert.ok((await paused.cell).error)
+  await s.connect()
+  assert.equal(await value(s, 'step'), 'waiting')
+})
+
+interpreterTest('a cell that Python cannot parse is an error, and the kernel retains its state', async (s) => {
+  await value(s, 'kept = 7')
+  for (const code of ['print(1)\0', `${'1+'.repeat(50_000)}1`]) {
+    assert.match((await s.runCode(code)).error.name, /^(Value|Syntax|Recursion|Memory)Error$/)
+    assert.equal(await value(s, 'kept'), '7')
+  }
+})
+
+interpreterTest("seaborn's hues are series, and a 3D plot has no data", async (s) => {
+  await value(s, 'import matplotlib.pyplot as plt, seaborn as sns\nd = {"k": [1, 1, 2, 2], "h": list("xyxy"), "v": [1, 2, 3, 4]}')
+  for (const plot of ['scatterplot', 'lineplot']) {
+    const { chart } = (await s.runCode(`sns.${plot}(data=d, x="k", y="v", hue="h");`)).results[0]
+    assert.deepEqual(chart.elements, [{ label: 'x', points: [[1, 1], [2, 3]] }, { label: 'y', points: [[1, 2], [2, 4]] }], plot)
+  }
+  const { chart } = (await s.runCode('plt.figure().add_subplot(projection="3d").scatter([1, 2], [3, 4], [5, 6]);')).results[0]
+  assert.deepEqual([chart.type, chart.elements], ['unknown', []])
+})
+
+interpreterTest('an import is a const, and a missing export is an error', async (s) => {
+  await s.files.write('late.cjs', 'module.exports = Object.fromEntries([["late", 3]])')
+  for (const language of ['js', 'ts']) {
+    for (const code of ['import fs from "fs"', 'const fs = require("fs")', 'import fs from "node:fs"']) await value(s, code, { language })
+    assert.equal(await value(s, 'import { late } from "./late.cjs"\nlate', { language }), '3')
+  }
+  assert.match((await s.runCode('import { nothing } from "fs"', { language: 'js' })).error.value, /fs.*nothing/)
+  await value(s, 'import { PathLike } from "fs"\nconst p: PathLike = "a"', { language: 'ts' })
+})
+
+interpreterTest('JavaScript and TypeScript tracebacks have the lines of their cells', async (s) => {
+  for (const [language, third] of [['js', '// three'], ['ts', 'interface Q {}']]) {
+    await value(s, `import { sep,\n  join } from "path"\n${third}\nfunction fail() { throw new Error(sep) }`, { language })
+    const { traceback } = (await s.runCode(`\n\n${third}\n\n\nfail()`, { language })).error
+    assert.deepEqual([...traceback.matchAll(/:(\d+):\d+/g)].map((m) => m[1]), ['4', '6'], traceback)
+  }
+})
+
 interpreterTest('a fork reseeds a reloaded module', async (s) => {
   await value(s, 'import importlib, random\n_ = importlib.reload(random)')
   await using((await s.fork())[0], async (fork) => assert.notEqual(await value(fork, 'random.random()'), await value(s, 'random.random()')))

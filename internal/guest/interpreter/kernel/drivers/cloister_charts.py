@@ -3,6 +3,7 @@ import re
 
 from matplotlib import dates
 from matplotlib.collections import PathCollection
+from matplotlib.colors import to_rgb
 from matplotlib.container import BarContainer, ErrorbarContainer
 from matplotlib.patches import PathPatch, Wedge
 
@@ -17,6 +18,8 @@ def describe(figure):
 
 def describe_axes(axes):
     chart = {"type": "unknown", "title": axes.get_title() or None, "elements": []}
+    if axes.name == "3d":  # Its artists have projected coordinates.
+        return chart
     for kind, find in (("pie", wedges), ("bar", bars), ("box_and_whisker", boxes), ("scatter", dots), ("line", lines)):
         elements = list(find(axes))
         if elements:
@@ -48,10 +51,10 @@ def scale(axis):
 def values(axis, positions):
     if scale(axis) != "datetime":
         return positions.tolist() if hasattr(positions, "tolist") else list(positions)
-    if getattr(axis, "freq", None):  # pandas counts periods instead of days
+    if getattr(axis, "freq", None):  # pandas counts periods instead of days, in local time
         from pandas import Period
 
-        return [Period(ordinal=int(at), freq=axis.freq).to_timestamp().tz_localize("UTC") for at in positions]
+        return [Period(ordinal=int(at), freq=axis.freq).to_timestamp() for at in positions]
     return [dates.num2date(at) if at == at else None for at in positions]
 
 
@@ -84,16 +87,30 @@ def points(axes, pairs):
     return list(zip(column(axes.xaxis, pairs[:, 0]), column(axes.yaxis, pairs[:, 1])))
 
 
+def hues(artists, is_empty, color):
+    """Returns labels by color. seaborn draws unnamed data, and adds an empty artist to the legend for each hue."""
+    return {to_rgb(color(artist)): artist.get_label() for artist in artists if is_empty(artist) and name_of(artist, None)}
+
+
 def lines(axes):
+    labels = hues(axes.lines, lambda line: not len(line.get_xydata()), lambda line: line.get_color())
     caps = {cap for group in axes.containers if isinstance(group, ErrorbarContainer) for cap in group.lines[1]}
     drawn = [line for line in axes.lines if line not in caps and len(line.get_xydata()) and line.get_transform() == axes.transData]
     for i, line in enumerate(drawn):
-        yield {"label": name_of(line, f"Line {i}"), "points": points(axes, line.get_xydata())}
+        yield {"label": name_of(line, labels.get(to_rgb(line.get_color()), f"Line {i}")), "points": points(axes, line.get_xydata())}
 
 
 def dots(axes):
-    for i, group in enumerate(group for group in axes.collections if isinstance(group, PathCollection)):
-        yield {"label": name_of(group, f"Group {i}"), "points": points(axes, group.get_offsets())}
+    groups = [group for group in axes.collections if isinstance(group, PathCollection)]
+    labels = hues(groups, lambda group: not len(group.get_offsets()) and len(group.get_facecolor()), lambda group: group.get_facecolor()[0])
+    for i, group in enumerate(group for group in groups if len(group.get_offsets())):
+        pairs = group.get_offsets()
+        names = [labels.get(to_rgb(color)) for color in group.get_facecolor()] if labels else []
+        if len(names) != len(pairs) or None in names:
+            yield {"label": name_of(group, f"Group {i}"), "points": points(axes, pairs)}
+            continue
+        for label in dict.fromkeys(names):
+            yield {"label": label, "points": points(axes, pairs[[name == label for name in names]])}
 
 
 def wedges(axes):

@@ -9,6 +9,7 @@ from IPython.core.formatters import BaseFormatter
 from IPython.display import display
 
 MAX_VALUES = 1_000_000  # of a DataFrame's data. More would take seconds, and soon exceed the limit of an output.
+PNG_MODES = ("1", "L", "LA", "I", "I;16", "P", "RGB", "RGBA")
 
 
 def plain(value):
@@ -73,16 +74,17 @@ def display_images():
         from PIL.Image import Image
     except ImportError:
         return
-    original = Image.save
+    original, to_png = Image.save, Image._repr_png_
 
     @functools.wraps(original)
     def save(image, fp, *args, **kwargs):
         original(image, fp, *args, **kwargs)
         by_cell = sys._getframe(1).f_globals.get("__name__") == "__main__"  # savefig would display each figure twice
-        if by_cell and isinstance(fp, (str, os.PathLike)) and image.mode in ("1", "L", "LA", "P", "RGB", "RGBA"):
+        if by_cell and isinstance(fp, (str, os.PathLike)):
             display(image)
 
     Image.save = save
+    Image._repr_png_ = lambda image: to_png(image if image.mode in PNG_MODES else image.convert("RGBA"))
     Image.show = lambda image, *args, **kwargs: display(image)
 
 

@@ -129,6 +129,8 @@ class Kernel(IPythonKernel):
                 self.shell.displayhook.flush()
         except (KeyboardInterrupt, asyncio.CancelledError):
             pass
+        except Exception:  # IPython lets some of the parser's errors escape, such as that for a zero byte.
+            self.shell.showtraceback(exception_only=True)
         finally:
             signal.signal(signal.SIGINT, ignore)
 

@@ -33,19 +33,37 @@ globalThis.__import = async (name, options) => {
   }
 }
 
+// A CommonJS module may have exports that Node.js does not detect. TypeScript also imports types, which have no value.
+globalThis.__export = (namespace, name, source) => {
+  const owner = [namespace, Object(namespace.default)].find((candidate) => name in candidate)
+  if (!owner && language !== 'typescript') throw new SyntaxError(`the module ${source} has no export named ${name}`)
+  return owner?.[name]
+}
+
+const sourceMaps = [] // of the TypeScript cells, whose functions appear in later tracebacks too
+
 function stripTypes(code) {
   const config = { compilerOptions: { preserveValueImports: true } } // a later cell may use the import
-  const args = ['--loader=ts', '--log-level=error', `--tsconfig-raw=${JSON.stringify(config)}`]
+  const args = ['--loader=ts', '--sourcemap=inline', '--sources-content=false', '--log-level=error', `--tsconfig-raw=${JSON.stringify(config)}`]
   const { error, status, stdout, stderr } = spawnSync('esbuild', args, { input: code, encoding: 'utf8', maxBuffer: Infinity })
   if (error) throw new Error(`TypeScript needs esbuild: add \`apt-get install esbuild\` to the template (${error.code})`)
   if (status !== 0) throw new SyntaxError(stderr)
-  return stdout
+  const [, script, map] = stdout.match(/^(.*)\/\/# sourceMappingURL=\S*base64,(\S*)/s) ?? []
+  if (!map) return stdout
+  return `${script}//# sourceURL=cell-${sourceMaps.push(new Module.SourceMap(JSON.parse(Buffer.from(map, 'base64'))))}.ts`
+}
+
+function restorePositions(stack) {
+  return stack.replace(/\bcell-(\d+)\.ts:(\d+):(\d+)/g, (position, cell, line, column) => {
+    const { originalLine, originalColumn } = sourceMaps[cell - 1]?.findEntry(line - 1, column - 1) ?? {}
+    return originalLine === undefined ? position : `cell-${cell}.ts:${originalLine + 1}:${originalColumn + 1}`
+  })
 }
 
 function importStatement({ source, specifiers }) {
   const load = `await __import(${source.raw})`
-  const bind = ({ type, local, imported }) =>
-    `var ${local.name} = (${load})${type === 'ImportNamespaceSpecifier' ? '' : `[${JSON.stringify(imported?.name ?? imported?.value ?? 'default')}]`};`
+  const member = (imported) => `__export(${load}, ${JSON.stringify(imported?.name ?? imported?.value ?? 'default')}, ${source.raw})`
+  const bind = ({ type, local, imported }) => `const ${local.name} = ${type === 'ImportNamespaceSpecifier' ? load : member(imported)};`
   return specifiers.map(bind).join('') || `void ${load};`
 }
 
@@ -60,7 +78,9 @@ function toScript(code) {
     for (const child of Object.values(node)) if (child && typeof child === 'object') visit(child)
   }
   visit(acorn.parse(code, { ecmaVersion: 'latest', allowImportExportEverywhere: true, allowAwaitOutsideFunction: true }))
-  return edits.sort((a, b) => b[0] - a[0]).reduce((text, [start, end, replacement]) => text.slice(0, start) + replacement + text.slice(end), code)
+  const lineBreaks = (start, end) => code.slice(start, end).replace(/[^\n]/g, '') // so that tracebacks have the cell's line numbers
+  const apply = (text, [start, end, replacement]) => text.slice(0, start) + replacement + lineBreaks(start, end) + text.slice(end)
+  return edits.sort((a, b) => b[0] - a[0]).reduce(apply, code)
 }
 
 // dereference returns the value that an inspector handle refers to.
@@ -131,7 +151,7 @@ async function runCell() {
     if (value !== undefined) send({ type: 'execute_result', data: represent(value) })
   } catch (thrown) {
     const error = thrown instanceof Error ? thrown : { name: 'Error', message: util.format(thrown), stack: '' }
-    const traceback = String(error.stack).split('\n').filter((line) => !/node:|evalmachine|drivers\/node\.cjs/.test(line))
+    const traceback = restorePositions(String(error.stack)).split('\n').filter((line) => !/node:|evalmachine|drivers\/node\.cjs/.test(line))
     send({ type: 'error', ename: String(error.name), evalue: String(error.message), traceback })
   }
   session.post('Runtime.releaseObjectGroup', { objectGroup: 'cell' })
