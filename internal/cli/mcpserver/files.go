@@ -85,6 +85,9 @@ func editFile(ctx context.Context, g *clientconn.Guest, in editInput, out *resul
 	if n := bytes.Count(data, []byte(in.Old)); n != 1 {
 		return fmt.Errorf("old_text occurs %d times in %s: expected exactly once", n, in.Path)
 	}
+	if bytes.Index(data, []byte(in.Old)) != bytes.LastIndex(data, []byte(in.Old)) {
+		return fmt.Errorf("old_text has matches that overlap in %s: expected exactly one", in.Path)
+	}
 	return writeFile(ctx, g, writeInput{in.File, strings.Replace(string(data), in.Old, in.New, 1)}, out)
 }
 

@@ -38,22 +38,18 @@ func Serve(ctx context.Context, cn *clientconn.Conn, cfg Config, in io.Reader, o
 	addTool(s, "fork_sandbox", "Copy a sandbox with its files and processes, and return the copy's ID.", s.forkSandbox)
 	addTool(s, "snapshot_sandbox", "Save a sandbox's files and processes, and return a snapshot ID for create_sandbox.", s.snapshotSandbox)
 	addTool(s, "get_url", "Return the URL of a port of a sandbox.", inGuest(s, s.portURL))
-	addTool(s, "run_command", "Run a bash command and return its output.", inGuest(s, runCommand))
-	addTool(s, "run_code", "Run code in a notebook kernel that retains its state. Returns output, the last value and plots.", inGuest(s, s.runCode))
+	addTool(s, "run_command", "Run a bash command as the default user and return its output. Use sudo to change files that run_code created.", inGuest(s, runCommand))
+	addTool(s, "run_code", "Run code as root in a notebook kernel that retains its state. Returns output, the last value and plots.", inGuest(s, s.runCode))
 	addTool(s, "read_file", "Read a text file or an image.", inGuest(s, readFile))
 	addTool(s, "write_file", "Create or replace a text file, and its parent directories.", inGuest(s, writeFile))
 	addTool(s, "edit_file", "Replace text that occurs exactly once in a file.", inGuest(s, editFile))
 	addTool(s, "list_files", "List a directory.", inGuest(s, listFiles))
-	err := server.Run(ctx, &mcp.IOTransport{Reader: io.NopCloser(in), Writer: nopCloser{out}})
+	err := server.Run(ctx, newTransport(in, out))
 	if ctx.Err() != nil {
 		err = nil
 	}
 	return errors.Join(err, s.close(context.WithoutCancel(ctx)))
 }
-
-type nopCloser struct{ io.Writer }
-
-func (nopCloser) Close() error { return nil }
 
 // tool writes its result to out. An error is appended to it.
 type tool[In any] func(ctx context.Context, in In, out *result) error

@@ -93,10 +93,14 @@ func readCell(body io.Reader, out *result) (failure error) {
 	for lines := json.NewDecoder(body); ; {
 		var line struct {
 			Type, Text, Name, Value, Traceback string
+			Markdown, HTML                     string
 			PNG, JPEG                          []byte
 		}
 		if err := lines.Decode(&line); err != nil {
 			return fmt.Errorf("the cell's output is incomplete: %w", err)
+		}
+		if strings.HasPrefix(line.Text, "<IPython.") { // only the object's class
+			line.Text = cmp.Or(line.Markdown, line.HTML, line.Text)
 		}
 		out.printf("%s%s", line.Text, line.Traceback)
 		switch {
@@ -120,6 +124,9 @@ type portInput struct {
 }
 
 func (s *session) portURL(ctx context.Context, g *clientconn.Guest, in portInput, out *result) error {
+	if in.Port == 0 {
+		return errors.New("port 0: expected 1 to 65535")
+	}
 	status, err := s.cn.API.GetStatus(ctx) // the connection's own URL may be that of a local socket
 	if err == nil {
 		out.printf("%s/sandbox/%s/%d/", strings.TrimSuffix(status.ProxyURL, "/"), g.Sandbox.ID, in.Port)
