@@ -67,6 +67,8 @@ sandboxTest('pause modes, snapshot modes, and up to 20 forks', async (s) => {
   await s.connect()
   assert.equal(await s.files.read('kept'), 'kept')
   await assert.rejects(s.fork({ count: 21 }), InvalidArgumentError)
+  const { startedAt, endAt } = await using((await s.fork())[0], (fork) => fork.getInfo())
+  assert.ok(endAt - startedAt >= 14_000 && endAt - startedAt < 60_000, `a fork without a timeout runs from ${startedAt} to ${endAt}`)
 })
 
 sandboxTest('a stopped sandbox is distinguished from an unreachable one', async (s) => {
