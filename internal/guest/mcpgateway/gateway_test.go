@@ -80,6 +80,20 @@ echo '{"id":2,"result":{"tools":[{"name":"a"},{"name":"b","inputSchema":{}}]}}';
 	}
 }
 
+func TestConfig(t *testing.T) {
+	for _, text := range []string{`{"github/a/b":{"runCmd":"r","installCmd":"i"}}`, `{"github/a/b":{"run_cmd":"r","install_cmd":"i"}}`} {
+		config, err := parseConfig(strings.NewReader(text))
+		if got := config["github/a/b"]; err != nil || got.RunCmd != "r" || got.InstallCmd != "i" {
+			t.Errorf("%s: got %+v, %v", text, got, err)
+		}
+	}
+	for name, want := range map[string]string{"exa": "Docker's catalog", "https://github.com/a/b": "expected github/OWNER/REPO"} {
+		if err := checkName(name); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", name, err, want)
+		}
+	}
+}
+
 func FuzzConfig(f *testing.F) {
 	for _, name := range []string{"github/a/b.js", "github/../b", "github/a/b;c", "exa"} {
 		f.Add(`{"` + name + `":{"runCmd":"x"}}`)

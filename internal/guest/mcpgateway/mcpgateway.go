@@ -5,6 +5,7 @@
 package mcpgateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,6 +41,9 @@ type serverConfig struct {
 	RunCmd     string            `json:"runCmd"`
 	InstallCmd string            `json:"installCmd"`
 	Envs       map[string]string `json:"envs"`
+	// The Python SDK spells the commands differently.
+	PythonRunCmd     string `json:"run_cmd"`
+	PythonInstallCmd string `json:"install_cmd"`
 }
 
 // Run runs the command.
@@ -61,7 +65,7 @@ func Run(ctx context.Context, args []string) error {
 }
 
 func checkName(name string) error {
-	if !strings.HasPrefix(name, "github/") {
+	if !strings.Contains(name, "/") {
 		return fmt.Errorf("MCP server %q is a name from Docker's catalog, which is not supported: "+
 			"use its repository instead, as in {'github/OWNER/REPO': {installCmd: 'npm install', runCmd: 'node server.js'}}", name)
 	}
@@ -78,9 +82,12 @@ func parseConfig(r io.Reader) (map[string]serverConfig, error) {
 	}
 	var problems []error
 	for _, name := range slices.Sorted(maps.Keys(config)) {
+		c := config[name]
+		c.RunCmd, c.InstallCmd = cmp.Or(c.RunCmd, c.PythonRunCmd), cmp.Or(c.InstallCmd, c.PythonInstallCmd)
+		config[name] = c
 		if err := checkName(name); err != nil {
 			problems = append(problems, err)
-		} else if config[name].RunCmd == "" {
+		} else if c.RunCmd == "" {
 			problems = append(problems, fmt.Errorf("MCP server %q has no runCmd", name))
 		}
 	}

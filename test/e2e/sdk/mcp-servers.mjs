@@ -22,7 +22,8 @@ export async function testGateway(t, template) {
   await Template.build(template.runCmd(repositories, { user: 'root' }), name)
   const create = (mcp) => Sandbox.create(name, { mcp, allowInternetAccess: false })
   const entry = (WHO) => ({ installCmd: 'printf "hello " >installed', runCmd: 'python3 server.py', envs: { WHO } })
-  await using(create({ 'github/lab/a': entry('a'), 'github/lab/b': entry('b') }), async (s) => {
+  const pythonEntry = ({ installCmd, runCmd, envs }) => ({ install_cmd: installCmd, run_cmd: runCmd, envs })
+  await using(create({ 'github/lab/a': entry('a'), 'github/lab/b': pythonEntry(entry('b')) }), async (s) => {
     const token = await (await Sandbox.connect(s.sandboxId)).getMcpToken()
     const headers = { Authorization: `Bearer ${token}` }
     const rpc = async (method, params) =>
@@ -31,6 +32,7 @@ export async function testGateway(t, template) {
     assert.match((await rpc('tools/call', { name: 'greet', arguments: { crash: true } })).error.message, /exited/)
     assert.equal((await rpc('tools/call', { name: 'greet' })).result.content[0].text, 'hello a')
     assert.equal((await rpc('tools/call', { name: 'lab_b_greet' })).result.content[0].text, 'hello b')
+    assert.equal(await using((await s.fork())[0], (fork) => fork.getMcpToken()), token)
   })
   await assert.rejects(create({ duckduckgo: {} }), /"duckduckgo".*catalog.*github\/OWNER\/REPO/)
   await assert.rejects(create({ 'github/lab/a': { runCmd: 'no-such-program' } }), /no-such-program: command not found/)
