@@ -85,6 +85,7 @@ func TestMCPServer(t *testing.T) {
 	c.ok("run_command", args{"command": "kill $(<job)"}, "")
 	c.ok("get_url", args{"port": 80}, d.ProxyURL)
 	c.ok("run_code", args{"code": "n=41", "language": "bash"}, "")
+	c.fails("run_code", args{"code": "1", "language": "cobol"}, "cobol")
 	c.ok("pause_sandbox", args{}, "")
 	c.ok("list_sandboxes", args{}, "paused")
 	c.ok("run_code", args{"code": "echo $((n + 1))", "language": "bash"}, "42")
@@ -100,6 +101,9 @@ func TestMCPServer(t *testing.T) {
 		}
 		c.ok("kill_sandbox", args{"sandbox_id": id}, "")
 	}
+	c.ok("delete_snapshot", args{"snapshot_id": snapshot}, "")
+	c.ok("snapshot_sandbox", args{}, "")
+	c.fails("delete_snapshot", args{"snapshot_id": "base"}, "no snapshot")
 	c.fails("create_sandbox", args{"snapshot_id": "base"}, "no snapshot")
 	c.fails("run_command", args{"sandbox_id": foreign, "command": "true"}, "no sandbox")
 	c.fails("kill_sandbox", args{"sandbox_id": foreign}, "no sandbox")

@@ -37,6 +37,7 @@ func Serve(ctx context.Context, cn *clientconn.Conn, cfg Config, in io.Reader, o
 	addTool(s, "pause_sandbox", "Pause a sandbox. Its next use resumes it.", s.pauseSandbox)
 	addTool(s, "fork_sandbox", "Copy a sandbox with its files and processes, and return the copy's ID.", s.forkSandbox)
 	addTool(s, "snapshot_sandbox", "Save a sandbox's files and processes, and return a snapshot ID for create_sandbox.", s.snapshotSandbox)
+	addTool(s, "delete_snapshot", "Delete a snapshot. Sandboxes that were created from it continue to run.", s.deleteSnapshot)
 	addTool(s, "get_url", "Return the URL of a port of a sandbox.", inGuest(s, s.portURL))
 	addTool(s, "run_command", "Run a bash command as the default user and return its output. Use sudo to change files that run_code created.", inGuest(s, runCommand))
 	addTool(s, "run_code", "Run code as root in a notebook kernel that retains its state. Returns output, the last value and plots.", inGuest(s, s.runCode))

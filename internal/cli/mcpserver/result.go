@@ -3,6 +3,7 @@ package mcpserver
 import (
 	"cmp"
 	"fmt"
+	"unicode/utf8"
 
 	"github.com/modelcontextprotocol/go-sdk/mcp"
 )
@@ -38,13 +39,26 @@ func (r *result) image(mime string, data []byte) {
 	r.images = append(r.images, &mcp.ImageContent{MIMEType: mime, Data: data})
 }
 
+// omitSplitCharacters omits the parts of UTF-8 sequences on both sides of the gap.
+func (r *result) omitSplitCharacters() {
+	for range utf8.UTFMax - 1 {
+		if c, size := utf8.DecodeLastRune(r.head); c == utf8.RuneError && size == 1 {
+			r.head, r.omitted = r.head[:len(r.head)-1], r.omitted+1
+		}
+		if len(r.tail) > 0 && !utf8.RuneStart(r.tail[0]) {
+			r.tail, r.omitted = r.tail[1:], r.omitted+1
+		}
+	}
+}
+
 func (r *result) finish(err error) *mcp.CallToolResult {
 	if err != nil {
 		r.printf("\nerror: %v", err)
 	}
 	text := string(r.head)
 	if r.omitted > 0 {
-		text += fmt.Sprintf("\n[%d bytes omitted]\n", r.omitted)
+		r.omitSplitCharacters()
+		text = fmt.Sprintf("%s\n[%d bytes omitted]\n", r.head, r.omitted)
 	}
 	if text == "" && len(r.images) > 0 {
 		return &mcp.CallToolResult{Content: r.images}

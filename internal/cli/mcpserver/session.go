@@ -199,7 +199,7 @@ func (s *session) snapshotSandbox(ctx context.Context, in Target, out *result) e
 	ctx, unlock := s.lock(ctx)
 	defer unlock()
 	if len(s.snapshots) >= s.cfg.MaxSnapshots {
-		return fmt.Errorf("this session has reached its limit of %d snapshots", s.cfg.MaxSnapshots)
+		return fmt.Errorf("this session has reached its limit of %d snapshots; delete one first", s.cfg.MaxSnapshots)
 	}
 	box, err := s.running(ctx, in.SandboxID)
 	if err != nil {
@@ -211,4 +211,22 @@ func (s *session) snapshotSandbox(ctx context.Context, in Target, out *result) e
 		out.printf("%s", snapshot.ID)
 	}
 	return err
+}
+
+type snapshotInput struct {
+	SnapshotID string `json:"snapshot_id" jsonschema:"a result of snapshot_sandbox"`
+}
+
+func (s *session) deleteSnapshot(ctx context.Context, in snapshotInput, _ *result) error {
+	ctx, unlock := s.lock(ctx)
+	defer unlock()
+	i := slices.Index(s.snapshots, in.SnapshotID)
+	if i < 0 {
+		return fmt.Errorf("this session has no snapshot %q", in.SnapshotID)
+	}
+	if err := s.cn.API.DeleteSnapshot(ctx, in.SnapshotID); err != nil && !client.IsNotFound(err) {
+		return err
+	}
+	s.snapshots = slices.Delete(s.snapshots, i, i+1)
+	return nil
 }

@@ -147,5 +147,8 @@ func responseError(resp *http.Response) error {
 	if json.Unmarshal(body, &e) == nil && e.Message != "" {
 		return &client.APIError{StatusCode: resp.StatusCode, Message: e.Message}
 	}
+	if text := strings.TrimSpace(string(body)); text != "" && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain") {
+		return &client.APIError{StatusCode: resp.StatusCode, Message: fmt.Sprintf("%s: %.1000s", resp.Status, text)}
+	}
 	return &client.APIError{StatusCode: resp.StatusCode, Message: resp.Status}
 }
