@@ -56,9 +56,10 @@ WorkingDirectory=DIR
 ExecStartPre=-false
 ExecStartPre=ls
 ExecStart=printf [%%s] $A ${B} \
-  x${C} "it's; *" $$A`, "DIR", dir)
+  x${C} "it's; *" $$A ${LOGNAME}`, "DIR", dir)
+	t.Setenv("LOGNAME", "builder")
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", Find(withUnits(t, map[string]string{"x": text}))[0].Command).CombinedOutput()
-	if want := "env\n[1][2][3 4][x5][it's; *][$A]"; err != nil || string(out) != want {
+	if want := "env\n[1][2][3 4][x5][it's; *][$A][root]"; err != nil || string(out) != want {
 		t.Errorf("got %q, %v; want %q", out, err, want)
 	}
 }

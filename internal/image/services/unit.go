@@ -102,7 +102,7 @@ case $line in [A-Za-z_]*=[\"\']*[\"\']) eval "export $line" ;; [A-Za-z_]*=*) exp
 // prepare returns the commands that set up the unit's variables and directories.
 func (u unit) prepare() []string {
 	user := recipe.Quote(cmp.Or(u.last("User"), "root"))
-	script := []string{"set -ef", readEnvFile, "export USER=" + user + ` HOME="$(getent passwd ` + user + ` | cut -d: -f6)"`}
+	script := []string{"set -ef", readEnvFile, "export USER=" + user + " LOGNAME=" + user + ` HOME="$(getent passwd ` + user + ` | cut -d: -f6)"`}
 	for _, assignment := range words(strings.Join(u["Environment"], " ")) {
 		script = append(script, "export "+recipe.Quote(assignment))
 	}
