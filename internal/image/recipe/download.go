@@ -35,7 +35,8 @@ func (d *reader) download(c *instructions.AddCommand, source string, line int) e
 		if !checksumForm.MatchString(checksum) {
 			return lineError(line, "--checksum=%s: expected sha256: and 64 hex digits", checksum)
 		}
-		script = append(script, `echo "`+strings.TrimPrefix(checksum, "sha256:")+`  $file" | sha256sum -c`)
+		script = append(script, `sum=$(sha256sum <"$file"); sum=sha256:${sum%% *}`,
+			`[ "$sum" = `+checksum+` ] || { echo "the download has the checksum $sum" >&2; exit 1; }`)
 	}
 	if valueOr(c.Unpack, false) {
 		if owner+octal+symbolic != "" {

@@ -54,6 +54,11 @@ func (d *reader) instruction(in any, line int) error {
 	return nil
 }
 
+// echoLikeSh makes bash's echo expand \n and other escapes if the image's sh does. Builds use bash, as at E2B, but Docker uses sh.
+const echoLikeSh = `[ "$(/bin/sh -c 'echo "\t"')" = '\t' ] || shopt -s xpg_echo 2>/dev/null` + "\n"
+
+var echoWithEscape = regexp.MustCompile(`(?s)\becho\b.*\\[abcefnrtv0\\]`)
+
 func (d *reader) run(c *instructions.RunCommand, line int) error {
 	mounts, err := d.runFlags(c, line)
 	if err != nil {
@@ -65,6 +70,9 @@ func (d *reader) run(c *instructions.RunCommand, line int) error {
 	}
 	if strings.TrimSpace(command) == "" {
 		return lineError(line, "RUN without a command")
+	}
+	if c.PrependShell && d.shell == nil && echoWithEscape.MatchString(command) {
+		command = echoLikeSh + command
 	}
 	kind := Run
 	if len(mounts) > 0 {

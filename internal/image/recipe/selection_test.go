@@ -271,18 +271,3 @@ func TestSymbolicChmod(t *testing.T) {
 		t.Errorf("%v, %v", s, err)
 	}
 }
-
-// ADD unpacks an archive unless --unpack=false is set.
-func TestAddWithoutUnpacking(t *testing.T) {
-	c := tree(t, map[string]string{"a.tar.gz": "\x1f\x8b.."})
-	for flag, want := range map[string]string{"": Unpack, "--unpack=true ": Unpack, "--unpack=false ": Copy} {
-		d, err := ParseDockerfile([]byte("FROM a\nADD "+flag+"a.tar.gz /x\n"), Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, err := c.Select(d.Steps[2].Source)
-		if err != nil || d.Steps[2].With(s, "").Type != want {
-			t.Errorf("%q: %v, %v", flag, s, err)
-		}
-	}
-}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"slices"
@@ -17,7 +16,7 @@ import (
 type walk struct {
 	context *Context
 	exclude *ignored
-	add     bool // reject archives
+	add     bool // unpack archives
 	into    *Selection
 	seen    map[string]int // index by name; a later entry replaces an earlier one
 }
@@ -179,7 +178,7 @@ func (w *walk) empty(dir fs.FileInfo, why string) {
 // file adds a file under a name.
 func (w *walk) file(f found, name string) error {
 	if w.add {
-		archive, err := w.isArchive(f.at)
+		archive, err := w.context.isArchive(f.at)
 		if err != nil {
 			return err
 		}
@@ -265,28 +264,4 @@ func (w *walk) entry(at, name string, info fs.FileInfo) (err error) {
 	w.into.entries = append(w.into.entries, e)
 	w.into.Bytes += e.size()
 	return nil
-}
-
-// isArchive detects tar archives by their header, compressed ones by magic number and name, and remote ones by name only.
-func (w *walk) isArchive(at string) (bool, error) {
-	base := path.Base(at)
-	named := path.Ext(strings.TrimSuffix(base, path.Ext(base))) == ".tar" && slices.Contains([]string{".gz", ".bz2", ".xz", ".zst"}, path.Ext(base)) ||
-		slices.Contains([]string{".tgz", ".tbz", ".tbz2", ".txz", ".tzst"}, path.Ext(base))
-	f, err := w.context.root.Open(at)
-	if errors.Is(err, errElsewhere) {
-		return named || path.Ext(base) == ".tar", nil
-	}
-	if err != nil {
-		return false, err
-	}
-	head, err := io.ReadAll(io.LimitReader(f, 512))
-	if err := errors.Join(err, f.Close()); err != nil {
-		return false, err
-	}
-	if len(head) >= 262 && string(head[257:262]) == "ustar" {
-		return true, nil
-	}
-	return named && slices.ContainsFunc([]string{"\x1f\x8b", "BZh", "\xfd7zXZ\x00", "\x28\xb5\x2f\xfd"}, func(magic string) bool {
-		return strings.HasPrefix(string(head), magic)
-	}), nil
 }

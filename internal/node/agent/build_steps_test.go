@@ -97,7 +97,7 @@ func TestBuildSteps(t *testing.T) {
 		}
 		for _, line := range []string{
 			"1 info: building step 1/6: ENV A $BASE/1", "2 info: building step 2/6: RUN make", "2 info: one", "2 info: two", "2 error: oops",
-			"6 info: building step 6/6: RUN make install root", "finalize info: the template is ready",
+			"6 info: building step 6/6: RUN as root: make install", "finalize info: the template is ready",
 		} {
 			if !has(messages(b), line) {
 				t.Errorf("no line %q in the log %q", line, messages(b))

@@ -3,8 +3,6 @@ package builder
 import (
 	"archive/tar"
 	"bufio"
-	"compress/bzip2"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -12,22 +10,14 @@ import (
 	"net/url"
 	"path"
 	"slices"
-	"strings"
-
-	"github.com/klauspost/compress/zstd"
-	"github.com/mikelolasagasti/xz"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
-const (
-	// copyRoot is the top directory of the archives that the node generates.
-	copyRoot = "files"
-	// maxWindow limits the memory of a decompressor.
-	maxWindow = 128 << 20
-)
+// copyRoot is the top directory of the archives that the node generates.
+const copyRoot = "files"
 
 // copyFiles sends the files of a step to the guest agent. q describes their destination.
 func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error {
@@ -88,7 +78,7 @@ func (g *guestAgent) copyStream(ctx context.Context, q url.Values, write func(io
 
 // flatten copies the entries of an archive to below copyRoot, and replaces those named in nested with their own entries.
 func flatten(out *tar.Writer, archive io.Reader, nested []string) error {
-	plain, err := decompress(bufio.NewReader(archive))
+	plain, err := recipe.Decompress(archive)
 	if err != nil {
 		return err
 	}
@@ -132,24 +122,4 @@ func copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
 	}
 	_, err := io.Copy(out, content)
 	return err
-}
-
-func decompress(r *bufio.Reader) (io.ReadCloser, error) {
-	head, _ := r.Peek(6) // a shorter file is not compressed
-	switch magic := string(head); {
-	case strings.HasPrefix(magic, "\x1f\x8b"):
-		return gzip.NewReader(r)
-	case strings.HasPrefix(magic, "BZh"):
-		return io.NopCloser(bzip2.NewReader(r)), nil
-	case magic == "\xfd7zXZ\x00":
-		z, err := xz.NewReader(r, maxWindow)
-		return io.NopCloser(z), err
-	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"):
-		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
-		if err != nil {
-			return nil, err
-		}
-		return z.IOReadCloser(), nil
-	}
-	return io.NopCloser(r), nil
 }

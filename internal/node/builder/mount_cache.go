@@ -2,7 +2,6 @@ package builder
 
 import (
 	"archive/tar"
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -113,7 +112,7 @@ func (r *run) saveCache(ctx context.Context, id string, changes *os.File) error 
 // touchAll copies an upload with the current time on its files. Uploads have a fixed time, so make and cargo would take the results in a
 // cache for newer than changed sources.
 func touchAll(w io.Writer, upload io.Reader) error {
-	plain, err := decompress(bufio.NewReader(upload))
+	plain, err := recipe.Decompress(upload)
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,13 @@ func changesFiles(s recipe.Step) bool { return s.Type != recipe.Env }
 // stepText formats a step for the log.
 func stepText(s recipe.Step) string {
 	args := s.Args
-	if s.HasUpload() || s.Type == recipe.CopyFrom || s.Type == recipe.RunMount {
+	switch {
+	case s.Type == recipe.Run || s.Type == recipe.RunMount:
+		if len(args) > 1 && args[1] != "" {
+			return wire.Clip(fmt.Sprintf("RUN as %s: %s", args[1], args[0]), 500)
+		}
+		return wire.Clip("RUN "+args[0], 500)
+	case s.HasUpload() || s.Type == recipe.CopyFrom:
 		args = args[:2]
 	}
 	return wire.Clip(s.Type+" "+strings.Join(args, " "), 500)

@@ -43,6 +43,11 @@ COPY --from=${image}:latest /from-image /renamed`
   await assert.rejects(build(`${dockerfile}\nCOPY --from=common /missing /`), /no such file/)
 })
 
+buildTest("RUN has bash's features, and the echo of the image's sh", async (_, build) => {
+  const dockerfile = String.raw`RUN source /etc/os-release && echo "a\nb" >/f && echo -e 'c\td' >>/f && printf '%s\n' 'e\n' >>/f`
+  assert.equal(await build(dockerfile, 'cat /f', '--from-template', 'base'), 'a\nb\nc\td\ne\\n\n')
+})
+
 buildTest('ADD unpacks and downloads, and mounts leave nothing behind', async (dir, build) => {
   await run('sh', ['-c', 'mkdir d; echo packed >d/f; tar -czf a.tar.gz d; tar -cJf b.tar.xz -C d .; echo hunter2 >token; echo bound >input'], { cwd: dir })
   const sum = createHash('sha256').update('packed\n').digest('hex')
@@ -56,7 +61,7 @@ RUN --mount=type=cache,target=/made/cache --mount=type=bind,source=input,target=
   const check = 'cat /unpacked/d/f /unpacked/f /fetched/f /seen; ls -d /made /opt/* /run/secrets /.cloister-build; echo "$TOKEN"'
   const flags = ['--from-template', 'base', '--secret', `id=token,src=${dir}/token`]
   assert.equal(await build(dockerfile(sum), check, ...flags), 'packed\npacked\npacked\nCACHED\nBOUND\nHUNTER2\nHUNTER2\n\n')
-  await assert.rejects(build(dockerfile('0'.repeat(64)), check, ...flags), /did NOT match/)
+  await assert.rejects(build(dockerfile('0'.repeat(64)), check, ...flags), new RegExp(`has the checksum sha256:${sum}`))
   await assert.rejects(build('RUN --mount=type=secret,id=other,required true', check, ...flags), /requires the secret "other"/)
 })
 
