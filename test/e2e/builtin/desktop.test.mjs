@@ -50,4 +50,27 @@ test('the desktop SDK', (t) =>
       await s.write('typed text')
       await focused('typed text')
     })
+
+    await t.test('types accented capitals', async () => {
+      await s.write(' École ÄØ ñ')
+      await focused(' École ÄØ ñ')
+    })
+
+    await t.test('does not repeat keys', async () => {
+      assert.match((await s.commands.run('xset q')).stdout, /auto repeat: +off/)
+    })
+
+    await t.test('does not wait for a pointer that is already at its target', async () => {
+      await s.moveMouse(400, 380)
+      await s.commands.run('timeout 14 xdotool mousemove --sync 400 380')
+    })
+
+    await t.test('an opened file outlives the timeout of its command', async () => {
+      await s.files.write('note.txt', 'note')
+      await s.open('note.txt')
+      await focused('note.txt')
+      await eventually(async () => !(await s.commands.list()).some((p) => p.args.join().includes('xdg-open')), 'the end of the command', 120_000)
+      await s.wait(1000)
+      await s.commands.run('pgrep -x mousepad')
+    })
   }))

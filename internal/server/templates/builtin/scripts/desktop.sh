@@ -27,3 +27,34 @@ ulimit -Sn 1024
 exec /usr/bin/x11vnc "$@"
 END
 chmod 755 /usr/local/bin/x11vnc
+
+# The SDKs run xdg-open with a timeout of a minute, which must not kill the application.
+cat >/usr/local/bin/xdg-open <<'END'
+#!/bin/sh
+setsid -w /usr/bin/xdg-open "$@" </dev/null >/dev/null 2>&1
+END
+
+# xdotool waits 15 seconds for a pointer that is already at its target. It also types the capitals of Latin-1 without Shift.
+cat >/usr/local/bin/xdotool <<'END'
+#!/bin/bash -e
+LC_ALL=C.UTF-8
+if [[ $1 == mousemove && $2 == --sync ]]; then
+	set -- mousemove "${@:3}"
+elif [[ $1 == type && $# == 5 && $4 == -- ]]; then
+	capitals=ÀÁÂÃÄÅÆÇÈÉÊËÌÍÎÏÐÑÒÓÔÕÖØÙÚÛÜÝÞ
+	while [[ $5 =~ ([^$capitals]*)([$capitals])(.*) ]]; do
+		/usr/bin/xdotool "${@:1:4}" "${BASH_REMATCH[1]}"
+		/usr/bin/xdotool key "${@:2:2}" "$(printf shift+0x%x "'${BASH_REMATCH[2]}")"
+		set -- "${@:1:4}" "${BASH_REMATCH[3]}"
+	done
+fi
+exec /usr/bin/xdotool "$@"
+END
+chmod 755 /usr/local/bin/xdg-open /usr/local/bin/xdotool
+
+# On a busy host, a key is released late and would repeat.
+cat >/etc/xdg/xfce4/xfconf/xfce-perchannel-xml/keyboards.xml <<'END'
+<channel name="keyboards" version="1.0">
+  <property name="Default" type="empty"><property name="KeyRepeat" type="bool" value="false"/></property>
+</channel>
+END
