@@ -20,6 +20,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -34,6 +35,8 @@ const (
 	logFile   = "/var/log/mcp-gateway.log"
 	// readyWord is what the background process prints if it has started.
 	readyWord = "ready"
+	// maxLaunch is less than the minute that the SDKs wait. A longer installation continues in the background, and requests wait for it.
+	maxLaunch = 50 * time.Second
 )
 
 // serverConfig is one entry of the mcp option.
@@ -162,6 +165,14 @@ func serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(tokenFile), 0o700), os.WriteFile(tokenFile, []byte(g.token), 0o600)); err != nil { //nolint:gosec // a constant path
+		return err
+	}
+	ready := sync.OnceValue(func() error {
+		_, err := os.Stdout.WriteString(readyWord)
+		return errors.Join(err, os.Stdout.Close())
+	})
+	defer time.AfterFunc(maxLaunch, func() { _ = ready() }).Stop() // the call below reports an error
 	for _, name := range slices.Sorted(maps.Keys(config)) {
 		u := &upstream{name: name, dir: filepath.Join(reposDir, name), config: config[name]}
 		if err := u.install(ctx); err != nil {
@@ -169,11 +180,7 @@ func serve(ctx context.Context) error {
 		}
 		g.upstreams = append(g.upstreams, u)
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(tokenFile), 0o700), os.WriteFile(tokenFile, []byte(g.token), 0o600)); err != nil { //nolint:gosec // a constant path
-		return err
-	}
-	_, err = os.Stdout.WriteString(readyWord)
-	if err = errors.Join(err, os.Stdout.Close()); err != nil {
+	if err := ready(); err != nil {
 		return err
 	}
 	return (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute}).Serve(ln)

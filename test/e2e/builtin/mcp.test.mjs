@@ -5,5 +5,5 @@ import { testGateway } from '../sdk/mcp-servers.mjs'
 
 test('the mcp option uses the built-in template', async (t) => {
   await assert.rejects(Sandbox.create({ mcp: { exa: {} } }), /"exa".*catalog/)
-  await testGateway(t, Template().fromTemplate('mcp-gateway'))
+  await testGateway(t, Template().fromTemplate('mcp-gateway'), 64) // longer than the SDK waits
 })

@@ -16,12 +16,12 @@ const repositories = `git config --system url.file:///srv/.insteadOf https://git
 echo '${server}' >server.py && git add . && git -c user.name=t -c user.email=t@example.test commit -qm server && cp -r . ../b &&
 mcp-gateway pull github/lab/a && rm -r /srv/lab/a`
 
-export async function testGateway(t, template) {
+export async function testGateway(t, template, installSeconds = 0) {
   const name = unique('mcp')
   t.after(() => removeTemplates(name))
   await Template.build(template.runCmd(repositories, { user: 'root' }), name)
   const create = (mcp) => Sandbox.create(name, { mcp, allowInternetAccess: false })
-  const entry = (WHO) => ({ installCmd: 'printf "hello " >installed', runCmd: 'python3 server.py', envs: { WHO } })
+  const entry = (WHO) => ({ installCmd: `sleep ${installSeconds / 2}; printf "hello " >installed`, runCmd: 'python3 server.py', envs: { WHO } })
   const pythonEntry = ({ installCmd, runCmd, envs }) => ({ install_cmd: installCmd, run_cmd: runCmd, envs })
   await using(create({ 'github/lab/a': entry('a'), 'github/lab/b': pythonEntry(entry('b')) }), async (s) => {
     const token = await (await Sandbox.connect(s.sandboxId)).getMcpToken()
