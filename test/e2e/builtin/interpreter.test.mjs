@@ -237,6 +237,16 @@ interpreterTest('JavaScript and TypeScript tracebacks have the lines of their ce
   }
 })
 
+interpreterTest('a styled DataFrame is HTML', async (s) => {
+  assert.match((await s.runCode('import pandas as pd\npd.DataFrame({"a": [1]}).style.highlight_max()')).results[0].html, /yellow/)
+})
+
+interpreterTest('a number has the formats that the user registers', async (s) => {
+  await value(s, 'get_ipython().display_formatter.formatters["text/html"].for_type(int, lambda n: f"<b>{n}</b>");')
+  const [{ text, html }] = (await s.runCode('1 + 1')).results
+  assert.deepEqual([text, html], ['2', '<b>2</b>'])
+})
+
 interpreterTest('a fork reseeds a reloaded module', async (s) => {
   await value(s, 'import importlib, random\n_ = importlib.reload(random)')
   await using((await s.fork())[0], async (fork) => assert.notEqual(await value(fork, 'random.random()'), await value(s, 'random.random()')))

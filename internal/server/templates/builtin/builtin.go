@@ -42,7 +42,7 @@ func All() []Template {
 		{
 			Name: "code-interpreter-v1", Description: "Python, JavaScript, TypeScript and bash for runCode", Minutes: 5, MemoryBytes: 2 << 30,
 			packages: "python3-ipykernel python3-pandas python3-matplotlib python3-pil python3-scipy python3-sklearn python3-seaborn " +
-				"python3-openpyxl python3-requests python3-bs4 python3-tabulate fonts-wqy-microhei libopenblas0-pthread esbuild",
+				"python3-openpyxl python3-requests python3-bs4 python3-tabulate python3-jinja2 fonts-wqy-microhei libopenblas0-pthread esbuild",
 			options: map[string]string{"r": "r-cran-irkernel", "java": "default-jdk-headless"},
 			setup:   interpreterSetup,
 			Start:   "sudo /root/.jupyter/start-up.sh", Ready: "! pgrep -x start-up.sh >/dev/null && curl -sf http://127.0.0.1:49999/health",

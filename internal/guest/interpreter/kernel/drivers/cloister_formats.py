@@ -88,10 +88,27 @@ def display_images():
     Image.show = lambda image, *args, **kwargs: display(image)
 
 
+def skip_idle_formatters(display_formatter):
+    """Formats a number or a string only as text, unless the user has registered another format. Each formatter costs about 50 µs."""
+    original, formatters = display_formatter.format, display_formatter.formatters
+
+    def has_printer(formatter, kind):
+        return any(base in formatter.type_printers for base in kind.__mro__) or formatter.deferred_printers
+
+    def format_value(value, include=None, exclude=None):
+        if include is None and type(value) in (bool, int, float, str):
+            include = [mime for mime, f in formatters.items() if mime == "text/plain" or mime not in standard or has_printer(f, type(value))]
+        return original(value, include, exclude)
+
+    standard = set(formatters)
+    display_formatter.format = format_value
+
+
 def install(shell):
     shell.display_formatter.formatters.update({
         "application/vnd.cloister.json+json": Formatter("builtins", ["list", "dict"], lambda value: value),
         "application/vnd.cloister.data+json": Formatter("pandas", ["DataFrame"], columns),
         "application/vnd.cloister.chart+json": Formatter("matplotlib.figure", ["Figure"], chart),
     })
+    skip_idle_formatters(shell.display_formatter)
     display_images()

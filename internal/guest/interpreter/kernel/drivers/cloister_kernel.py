@@ -123,6 +123,7 @@ class Kernel(IPythonKernel):
     async def run_cell(self, code):
         try:
             signal.signal(signal.SIGINT, signal.default_int_handler)
+            self.shell.input_transformer_manager.transform_cell.cache_clear()
             hidden = code.startswith(HIDDEN)
             await self.do_execute(code, silent=False, store_history=not hidden)
             if hidden:
@@ -156,6 +157,8 @@ def create_kernel():
     kernel.io_loop = IOLoop.current()
     kernel.shell_channel_thread = types.SimpleNamespace(parent_thread=threading.main_thread())  # ipykernel 7 reads it for await
     del sys.modules["debugpy"]
+    transformer = kernel.shell.input_transformer_manager
+    transformer.transform_cell = functools.lru_cache(1)(transformer.transform_cell)  # ipykernel and IPython both tokenize each cell.
     cloister_formats.install(kernel.shell)
     return kernel
 
