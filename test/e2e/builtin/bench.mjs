@@ -12,14 +12,16 @@ async function cell(s, code) {
   if (error) throw new Error(error.value)
 }
 
-// The template's working set covers the first two cells. It has neither sort_values nor describe.
+// The template's working set covers the first two cells. It has no Series.max, sort_values or describe.
 const sum = 'import pandas as pd\npd.DataFrame({"a": [1, 2]}).a.sum()'
 const table = 'import io, pandas as pd\npd.read_csv(io.StringIO("k,v\\na,1\\nb,2\\na,3")).groupby("k").mean()'
+const max = 'import pandas as pd\npd.Series([1, 2]).max()'
 const other = 'import pandas as pd\npd.DataFrame({"a": [2, 1]}).sort_values("a").describe()'
 const firstUses = [
   ['base', 'base', (s) => s.commands.run('true')],
   ['sum', 'code-interpreter-v1', (s) => cell(s, sum)],
   ['table', 'code-interpreter-v1', (s) => cell(s, table)],
+  ['max', 'code-interpreter-v1', (s) => cell(s, max)],
   ['other', 'code-interpreter-v1', (s) => cell(s, other)],
 ]
 for (let round = 0; round < 21; round++) {
