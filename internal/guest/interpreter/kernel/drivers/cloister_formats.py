@@ -88,8 +88,8 @@ def display_images():
     Image.show = lambda image, *args, **kwargs: display(image)
 
 
-def skip_idle_formatters(display_formatter):
-    """Formats a number or a string only as text, unless the user has registered another format. Each formatter costs about 50 µs."""
+def format_scalars_as_text(display_formatter):
+    """Formats a number or a string only as text, unless the user has registered another format."""
     original, formatters = display_formatter.format, display_formatter.formatters
 
     def has_printer(formatter, kind):
@@ -110,5 +110,5 @@ def install(shell):
         "application/vnd.cloister.data+json": Formatter("pandas", ["DataFrame"], columns),
         "application/vnd.cloister.chart+json": Formatter("matplotlib.figure", ["Figure"], chart),
     })
-    skip_idle_formatters(shell.display_formatter)
+    format_scalars_as_text(shell.display_formatter)
     display_images()
