@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -114,19 +115,20 @@ func InstallPackages(tb testing.TB, dir string) {
 	}
 }
 
-// build compiles the command in dir without cgo and copies it to the path to. The go command skips the link if the binary in
-// bin/tests is current. A host without Go has the binaries in $TEST_PROGRAMS.
+// build compiles the command in dir without cgo and copies it to the path to. A binary that is already in the directory $TEST_PROGRAMS
+// counts as current: the runner starts with an empty directory, and a host without Go with a full one.
 func build(tb testing.TB, dir, to string) {
 	tb.Helper()
 	name := filepath.Base(dir)
 	defer Lock(tb, "build/"+name)()
-	built := filepath.Join(Root(), "bin", "tests", "programs", name)
-	cmd := exec.CommandContext(tb.Context(), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", built, "./"+dir) //nolint:gosec // the test's own command
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if prebuilt := os.Getenv("TEST_PROGRAMS"); prebuilt != "" { //nolint:forbidigo // a setting of the tests
-		built = filepath.Join(prebuilt, name)
-	} else if out, err := cmd.CombinedOutput(); err != nil {
-		tb.Fatalf("build %s: %v\n%s", dir, err, out)
+	current := os.Getenv("TEST_PROGRAMS") //nolint:forbidigo // a setting of the tests
+	built := filepath.Join(cmp.Or(current, filepath.Join(Root(), "bin", "tests", "programs")), name)
+	if _, err := os.Stat(built); err != nil || current == "" { //nolint:gosec // the path is the caller's choice
+		cmd := exec.CommandContext(tb.Context(), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", built, "./"+dir) //nolint:gosec // the test's own command
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			tb.Fatalf("build %s: %v\n%s", dir, err, out)
+		}
 	}
 	if err := command("cp", built, to); err != nil {
 		tb.Fatal(err)

@@ -45,20 +45,31 @@ type collector struct {
 	results map[[2]string]*result
 	// stray is output that belongs to no package, such as compiler errors.
 	stray []string
+	// passed has the subtests that passed, by package and name. Their output does not explain a failure.
+	passed map[[2]string]bool
 }
 
 // parseResults returns a result for each expected test and for each failure outside a test. A skipped test fails, and so does
 // an expected test without a result. exitErr is the error of the process that wrote the events.
 func parseResults(suite string, expected []testFunc, events []byte, exitErr error) []*result {
-	c := collector{suite: suite, results: map[[2]string]*result{}}
+	c := collector{suite: suite, results: map[[2]string]*result{}, passed: map[[2]string]bool{}}
 	for _, t := range expected {
 		c.get(t.pkg, t.name)
 	}
+	var all []event
 	for line := range bytes.Lines(events) {
 		var e event
 		if json.Unmarshal(line, &e) != nil {
 			e = event{Output: string(line)}
 		}
+		if strings.Contains(e.Test, "/") && (e.Action == "pass" || e.Action == "fail") {
+			key := [2]string{e.Package, e.Test}
+			before, ranBefore := c.passed[key]
+			c.passed[key] = e.Action == "pass" && (before || !ranBefore)
+		}
+		all = append(all, e)
+	}
+	for _, e := range all {
 		c.add(e)
 	}
 	results := c.finish()
@@ -86,7 +97,7 @@ func (c *collector) add(e event) {
 	switch e.Action {
 	case "output":
 		r.cached = r.cached || e.Test == "" && strings.HasSuffix(e.Output, "\t(cached)\n")
-		if !strings.HasPrefix(e.Output, "=== ") && !strings.HasPrefix(strings.TrimSpace(e.Output), "--- PASS") {
+		if !c.passed[[2]string{e.Package, e.Test}] && !strings.HasPrefix(e.Output, "=== ") && !strings.HasPrefix(strings.TrimSpace(e.Output), "--- PASS") {
 			r.output = append(r.output, e.Output)
 		}
 	case "attr":

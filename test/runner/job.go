@@ -20,6 +20,8 @@ type job struct {
 	// command returns the process's command line. It compiles the test binary if necessary.
 	command func() ([]string, error)
 	dir     string
+	// start starts the process.
+	start func(*exec.Cmd) error
 }
 
 // binaries compiles each test binary once.
@@ -70,6 +72,12 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 			}})
 		}
 	}
+	for i, j := range jobs {
+		jobs[i].start = (*exec.Cmd).Start
+		if j.suite.tier == tierDefault && r.name != "full" {
+			jobs[i].start = startWithSlack
+		}
+	}
 	return jobs, nil
 }
 
@@ -83,27 +91,52 @@ func (r *run) namedElsewhere(s suite) (names []string) {
 	return names
 }
 
-// batchJobs returns the `go test` commands of a batch suite: one for the packages that always run, and one for those whose
-// results may come from Go's test cache. `make lint` runs vet.
+// batchJobs returns the `go test` commands of a batch suite: first for the packages that always run, then for those whose results may
+// come from Go's test cache. The former keep their binaries below bin/tests, because Go does not cache a link. `make lint` runs vet.
 func batchJobs(s suite, tests []testFunc, skip []string, useCache bool) []job {
 	var jobs []job
-	for _, cached := range []bool{false, true} {
-		j := job{suite: s, tests: slices.DeleteFunc(slices.Clone(tests), func(t testFunc) bool { return cached != (useCache && !t.usesHost) })}
-		args := []string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String(), "-skip=^(" + strings.Join(skip, "|") + ")$"}
-		if !cached {
-			args = append(args, "-count=1")
-		}
-		for _, t := range j.tests {
+	add := func(tests []testFunc, flags ...string) {
+		args := append([]string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String(), "-skip=^(" + strings.Join(skip, "|") + ")$"}, flags...)
+		for _, t := range tests {
 			if !slices.Contains(args, "./"+t.pkg) {
 				args = append(args, "./"+t.pkg)
 			}
 		}
-		if len(j.tests) > 0 {
-			j.command = func() ([]string, error) { return args, nil }
-			jobs = append(jobs, j)
+		jobs = append(jobs, job{suite: s, tests: tests, command: func() ([]string, error) { return args, nil }})
+	}
+	var always, cached []testFunc
+	for _, t := range tests {
+		if t.usesHost || !useCache {
+			always = append(always, t)
+		} else {
+			cached = append(cached, t)
 		}
 	}
+	for i, group := range byDistinctNames(always) {
+		add(group, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%d/", s.name, i))
+	}
+	if len(cached) > 0 {
+		add(cached)
+	}
 	return jobs
+}
+
+// byDistinctNames groups tests so that no two packages of a group have the same directory name, which `go test -o` uses for the binary.
+func byDistinctNames(tests []testFunc) [][]testFunc {
+	var groups [][]testFunc
+	namesakes := map[string][]string{}
+	for _, t := range tests {
+		name := filepath.Base(t.pkg)
+		if !slices.Contains(namesakes[name], t.pkg) {
+			namesakes[name] = append(namesakes[name], t.pkg)
+		}
+		i := slices.Index(namesakes[name], t.pkg)
+		if i == len(groups) {
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], t)
+	}
+	return groups
 }
 
 // outcome is what a finished job produced.
@@ -128,7 +161,10 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 		cmd.Env = append(slices.DeleteFunc(cmd.Environ(), isDeveloperSetting), env...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		cmd.WaitDelay = 10 * time.Second
-		if err = cmd.Run(); cmd.ProcessState != nil {
+		if err = j.start(cmd); err == nil {
+			err = cmd.Wait()
+		}
+		if cmd.ProcessState != nil {
 			o.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 		}
 	}

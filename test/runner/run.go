@@ -88,7 +88,12 @@ func (r *run) prepare(ctx context.Context) error {
 
 // schedule starts the jobs in order, each as soon as enough slots are free.
 func (r *run) schedule(ctx context.Context, jobs []job) error {
-	env := []string{"REQUIRE_HOSTS=1", "CGO_ENABLED=0"}
+	programs, err := os.MkdirTemp("", "cloister-test-programs-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(programs) }() // the system deletes what remains
+	env := []string{"REQUIRE_HOSTS=1", "CGO_ENABLED=0", "TEST_PROGRAMS=" + programs}
 	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != "full" { //nolint:forbidigo // a setting of the tests
 		env = append(env, "TEST_SEED="+fixedSeed)
 	}

@@ -2,7 +2,9 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -112,14 +114,49 @@ func TestSlow(t *testing.T) { if _, err := os.Stat("../input/bad"); err == nil {
 
 func TestOnlyHermeticPackagesAreCached(t *testing.T) {
 	t.Chdir(newModule(t, map[string]string{
-		"pure/a_test.go": "package a\nimport \"testing\"\nfunc TestPure(t *testing.T) {}",
-		"host/a_test.go": "package a\nimport (_ \"os/exec\"; \"testing\")\nfunc TestHost(t *testing.T) {}",
+		"pure/a_test.go":   "package a\nimport \"testing\"\nfunc TestPure(t *testing.T) {}",
+		"root/a/a_test.go": "package a\nimport (\"os\"; \"testing\")\nfunc TestRoot(t *testing.T) { os.Get" + "euid() }",
+		"go/a/a_test.go":   "package a\nimport \"testing\"\nfunc TestGo(t *testing.T) { t.Log(\"go\", \"build\") }",
 	}))
-	all := []suite{{name: "unit", packages: []string{"pure", "host"}, batch: true, timeout: time.Minute}}
+	all := []suite{{name: "unit", packages: []string{"pure", "root/a", "go/a"}, batch: true, timeout: time.Minute}}
+	var linked os.FileInfo
 	for _, step := range []struct{ command, cached string }{{"test", `\d`}, {"test", "1"}, {"full", "0"}} {
-		if out, err := execute(t, all, t.TempDir(), step.command); err != nil || !regexp.MustCompile(`\nunit +2 +0 +`+step.cached+` `).MatchString(out) {
+		if out, err := execute(t, all, t.TempDir(), step.command); err != nil || !regexp.MustCompile(`\nunit +3 +0 +`+step.cached+` `).MatchString(out) {
 			t.Errorf("%s: %v; want %s cached results:\n%s", step.command, err, step.cached, out)
 		}
+		if linked == nil {
+			if err := os.Link("bin/tests/unit-0/a.test", "bin/first"); err != nil { // so that no later file gets its inode
+				t.Fatal(err)
+			}
+			linked, _ = os.Stat("bin/first")
+		}
+		if now, err := os.Stat("bin/tests/unit-0/a.test"); err != nil || !os.SameFile(now, linked) {
+			t.Errorf("%s linked an unchanged test binary again: %v", step.command, err)
+		}
+	}
+}
+
+func TestFailureOmitsPassedSubtests(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{"a/a_test.go": `package a
+import "testing"
+func TestMany(t *testing.T) {
+	t.Log("setup")
+	t.Run("bad", func(t *testing.T) { t.Error("wrong answer") })
+	for range 5 { t.Run("good", func(t *testing.T) { t.Log("right answer") }) }
+}`}))
+	out, _ := execute(t, []suite{{name: "a", packages: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test")
+	_, summary, _ := strings.Cut(out, "Failures: 1")
+	if strings.Contains(out, "right answer") || !strings.Contains(out, "setup") || !strings.Contains(summary, "wrong answer") {
+		t.Errorf("want only the output of the test and of its failed subtest:\n%s", out)
+	}
+}
+
+func TestStartWithSlack(t *testing.T) {
+	var out strings.Builder
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", "cat /proc/self/timerslack_ns; :")
+	cmd.Stdout = &out
+	if err := errors.Join(startWithSlack(cmd), cmd.Wait()); err != nil || out.String() != fmt.Sprintln(timerSlack.Nanoseconds()) {
+		t.Errorf("the slack of a grandchild: %q, %v; want %v", out.String(), err, timerSlack)
 	}
 }
 
