@@ -5,6 +5,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"os"
@@ -52,7 +53,7 @@ func Binary(tb testing.TB) string {
 func NeedRoot(tb testing.TB) {
 	tb.Helper()
 	if os.Geteuid() == 0 {
-		usePlainStorage(tb)
+		useCheapDefaults(tb)
 		return
 	}
 	if os.Getenv("REQUIRE_HOSTS") == "1" { //nolint:forbidigo // a setting of the tests
@@ -61,16 +62,17 @@ func NeedRoot(tb testing.TB) {
 	tb.Skip("this test needs root")
 }
 
-// usePlainStorage makes the test's daemons use plain directories unless a flag or CLOISTER_STORAGE selects other storage. The default
-// depends on the host's disk, and takes 12 GiB per daemon. Benchmarks keep the default.
-func usePlainStorage(tb testing.TB) {
+// useCheapDefaults changes two settings of the test's daemons, unless a flag or the environment sets them. The default storage depends on
+// the host's disk and takes 12 GiB per daemon, and each node would prestart four sentries. Benchmarks keep the product's defaults.
+func useCheapDefaults(tb testing.TB) {
 	tb.Helper()
-	const name = "CLOISTER_STORAGE"
-	if _, benchmark := tb.(*testing.B); benchmark || os.Getenv(name) != "" { //nolint:forbidigo // a setting of the tests
+	if _, benchmark := tb.(*testing.B); benchmark {
 		return
 	}
-	if err := os.Setenv(name, "dir"); err != nil { //nolint:usetesting // Setenv of a test excludes parallel subtests
-		tb.Fatal(err)
+	for name, value := range map[string]string{"CLOISTER_STORAGE": "dir", "CLOISTER_PARKED_SENTRIES": "1"} {
+		if err := os.Setenv(name, cmp.Or(os.Getenv(name), value)); err != nil { //nolint:usetesting,forbidigo // Setenv of a test excludes parallel subtests
+			tb.Fatal(err)
+		}
 	}
 }
 

@@ -67,6 +67,9 @@ func (m *Machine) settings() []string {
 // Start runs a daemon command, such as up or node, and waits until it is ready. Later flags override earlier ones.
 func (m *Machine) Start(args ...string) {
 	m.lab.tb.Helper()
+	if len(m.starts) == 0 {
+		m.linkSentry(args)
+	}
 	m.starts = append(m.starts, args)
 	log, err := os.OpenFile(m.logFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

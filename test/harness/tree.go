@@ -10,14 +10,26 @@ import (
 
 // tinyPrograms returns the commands in a TinyTree.
 func tinyPrograms() []string {
-	return []string{"bash", "sh", "cat", "head", "sleep", "sync", "rm", "uname", "tail", "sha256sum", "mkdir", "mv", "chmod"}
+	return []string{"bash", "sh", "cat", "head", "sleep", "sync", "rm", "uname", "tail", "sha256sum", "md5sum", "mkdir", "mv", "chmod"}
 }
 
-// TinyTree creates a root file system with a shell and a few commands, copied from the test host. It is quick to pack as a template.
-func TinyTree(tb testing.TB) string {
+// TinyTree creates a root file system with a shell, a few commands and the given commands, all copied from the test host. It is quick to
+// pack as a template.
+func TinyTree(tb testing.TB, commands ...string) string {
 	tb.Helper()
 	dir := tb.TempDir()
-	put := func(from, to string) {
+	files := map[string]string{} // sources by path in the tree
+	for _, name := range append(tinyPrograms(), commands...) {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		files["bin/"+name] = path
+		for _, lib := range libraries(tb, path) {
+			files[lib] = lib
+		}
+	}
+	for to, from := range files {
 		to = filepath.Join(dir, to)
 		raw, err := os.ReadFile(from) //nolint:gosec // a binary of the test host
 		if err == nil {
@@ -30,25 +42,22 @@ func TinyTree(tb testing.TB) string {
 			tb.Fatal(err)
 		}
 	}
-	library := regexp.MustCompile(`/\S+\.so\S*`)
-	for _, name := range tinyPrograms() {
-		path, err := exec.LookPath(name)
-		if err != nil {
-			tb.Fatal(err)
-		}
-		put(path, "bin/"+name)
-		out, err := exec.CommandContext(tb.Context(), "ldd", path).Output() //nolint:gosec // a binary of the test host
-		if err != nil {
-			tb.Fatalf("ldd %s: %v", path, err)
-		}
-		for _, lib := range library.FindAllString(string(out), -1) {
-			put(lib, lib)
-		}
-	}
 	for _, name := range []string{"etc", "tmp", "proc", "sys", "dev", "root", "home", "var"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil { //nolint:gosec // likewise
 			tb.Fatal(err)
 		}
 	}
 	return dir
+}
+
+// libraries returns the shared libraries of a dynamically linked program. ldd would start four processes for the same list.
+func libraries(tb testing.TB, program string) []string {
+	tb.Helper()
+	cmd := exec.CommandContext(tb.Context(), program) //nolint:gosec // a binary of the test host
+	cmd.Env = []string{"LD_TRACE_LOADED_OBJECTS=1"}
+	out, err := cmd.Output()
+	if err != nil {
+		tb.Fatalf("list the libraries of %s: %v", program, err)
+	}
+	return regexp.MustCompile(`/\S+\.so\S*`).FindAllString(string(out), -1)
 }
