@@ -3,9 +3,9 @@ package hosts_test
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/http"
 	"strconv"
@@ -28,7 +28,7 @@ const (
 
 // held returns the expected response of a workload to GET /held, without the request counter.
 var held = sync.OnceValue(func() string {
-	return fmt.Sprintf("%x %q <nil>", sha256.Sum256(pattern(workloadMiB<<20)), "written before")
+	return fmt.Sprintf("%x %q <nil>", crc32.ChecksumIEEE(pattern(workloadMiB<<20)), "written before")
 })
 
 // pattern matches the function of the same name in the workload.

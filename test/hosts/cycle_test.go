@@ -51,11 +51,11 @@ func runPauseCycles(t *testing.T, d *harness.Daemon, cycles int) {
 	t.Helper()
 	c := d.Client()
 	s := create(t, d)
-	run(t, d, s.ID, "sleep 36000 </dev/null >/dev/null 2>&1 & echo $! > pid; head -c 20000000 /dev/urandom > big; sha256sum big > sums")
+	run(t, d, s.ID, "sleep 36000 </dev/null >/dev/null 2>&1 & echo $! > pid; head -c 20000000 /dev/urandom > big; md5sum big > sums")
 	var before footprint
 	for n := range cycles {
 		name := "file" + strconv.Itoa(n%10)
-		run(t, d, s.ID, fmt.Sprintf("head -c 1000000 /dev/urandom > %s && rm -f sums%d && sha256sum %s > sums%d && sha256sum -c sums > /dev/null", name, n%10, name, n%10))
+		run(t, d, s.ID, fmt.Sprintf("head -c 1000000 /dev/urandom > %s && rm -f sums%d && md5sum %s > sums%d && md5sum -c sums > /dev/null", name, n%10, name, n%10))
 		if got, err := c.PauseSandbox(t.Context(), s.ID, "memory"); err != nil || got.State != "paused" {
 			t.Fatalf("pause %d: %s, %v", n, got.State, err)
 		}
@@ -65,7 +65,7 @@ func runPauseCycles(t *testing.T, d *harness.Daemon, cycles int) {
 		if got, err := c.ResumeSandbox(t.Context(), s.ID, client.ResumeSandboxRequest{TimeoutSeconds: 900}); err != nil || got.State != "running" {
 			t.Fatalf("resume %d: %s, %v", n, got.State, err)
 		}
-		run(t, d, s.ID, "kill -0 $(cat pid) && cat sums sums? | sha256sum -c > /dev/null")
+		run(t, d, s.ID, "kill -0 $(cat pid) && cat sums sums? | md5sum -c > /dev/null")
 		if n == 4 { // one-time allocations are done by now
 			before = footprintOf(t, d)
 		}

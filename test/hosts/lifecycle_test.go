@@ -49,12 +49,12 @@ func run(t *testing.T, d *harness.Daemon, id, command string) string {
 func TestRestartKeepsSandboxes(t *testing.T) {
 	d := harness.Start(t, harness.Debian)
 	kept, dies := create(t, d), create(t, d)
-	run(t, d, kept.ID, "head -c 300000000 /dev/urandom > blob; sha256sum blob > sum; nohup sleep 3600 >/dev/null 2>&1 & echo $! > pid")
+	run(t, d, kept.ID, "head -c 300000000 /dev/urandom > blob; md5sum blob > sum; nohup sleep 3600 >/dev/null 2>&1 & echo $! > pid")
 
 	for _, sig := range []os.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		d.Signal(sig)
 		d.Up()
-		run(t, d, kept.ID, "sha256sum -c sum && kill -0 $(cat pid)")
+		run(t, d, kept.ID, "md5sum -c sum && kill -0 $(cat pid)")
 	}
 
 	d.Signal(syscall.SIGKILL)
@@ -64,7 +64,7 @@ func TestRestartKeepsSandboxes(t *testing.T) {
 		}
 	}
 	d.Up()
-	run(t, d, kept.ID, "sha256sum -c sum")
+	run(t, d, kept.ID, "md5sum -c sum")
 	got, err := d.Client().GetSandbox(t.Context(), dies.ID)
 	if err != nil {
 		t.Fatal(err)

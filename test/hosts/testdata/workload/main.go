@@ -2,8 +2,8 @@
 package main
 
 import (
-	"crypto/sha256"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"log"
 	"net"
@@ -31,10 +31,10 @@ func main() {
 	}
 	heap := pattern(mib << 20)
 	var asked atomic.Int64
-	// GET /held returns a hash of the memory, the file's contents and a request counter.
+	// GET /held returns a checksum of the memory, the file's contents and a request counter.
 	http.HandleFunc("GET /held", func(w http.ResponseWriter, _ *http.Request) {
 		text, err := io.ReadAll(io.NewSectionReader(file, 0, 1<<20))
-		_, _ = fmt.Fprintf(w, "%x %q %v %d", sha256.Sum256(heap), text, err, asked.Add(1))
+		_, _ = fmt.Fprintf(w, "%x %q %v %d", crc32.ChecksumIEEE(heap), text, err, asked.Add(1))
 	})
 	http.HandleFunc("GET /ok", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	http.HandleFunc("POST /echo", func(w http.ResponseWriter, r *http.Request) {
