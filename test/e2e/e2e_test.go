@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ func TestSDK(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, harness.Debian, "--pool-min", "1", "--pool-max", "8", "--outbound-hosts", "127.0.0.1,localhost") // filling pools for templates that live for seconds would take most of the time
 	d.SetCPUWeight(5)
+	createSmallTemplate(t, d)
 	here := filepath.Join(harness.Root(), "test", "e2e")
 	harness.InstallPackages(t, here)
 	key, err := d.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "sdk", Role: "sandboxes"}) // the least privileged role that suffices
@@ -48,6 +50,15 @@ func TestSDK(t *testing.T) {
 	for _, name := range olderFiles {
 		file := filepath.Join("sdk", name+".test.mjs")
 		run(name+" with the older client", "--import", olderClient, file)
+	}
+}
+
+// createSmallTemplate creates the template `small`. A build copies and hashes its parent's image, so builds that do not need Debian use it.
+func createSmallTemplate(t *testing.T, d *harness.Daemon) {
+	t.Helper()
+	tree := harness.TinyTree(t, strings.Fields("awk chown cp dirname free grep mount nproc pgrep rmdir seq stat touch umount whoami")...)
+	if out, code := d.CLI(t.Context(), "template", "create", "small", "--from", "dir:"+tree); code != 0 {
+		t.Fatalf("create the template small: exit code %d: %s", code, out)
 	}
 }
 

@@ -69,7 +69,7 @@ buildTest('a cache outlives its build, and copied files are newer than it', asyn
   const dockerfile = `COPY word /
 USER user
 RUN --mount=type=cache,id=${unique('cache')},target=/c,mode=777 [ /word -nt /c/d/all ] && mkdir -p /c/d && cat /word >>/c/d/all && cp /c/d/all ~ && grep -v fail /word`
-  const add = (word, ...flags) => writeFile(`${dir}/word`, word).then(() => build(dockerfile, 'cat all', '--from-template', 'base', ...flags))
+  const add = (word, ...flags) => writeFile(`${dir}/word`, word).then(() => build(dockerfile, 'cat all', '--from-template', 'small', ...flags))
   await assert.rejects(add('fail,'), /exit status 1/)
   assert.equal(await add('second'), 'fail,second')
   assert.equal(await add('forced', '--force'), 'forced')

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { eventually, port, removeTemplates, unique, using } from './support.mjs'
 
 const base = () => Template().fromTemplate('base')
+const small = () => Template().fromTemplate('small')
 async function built(template, fn, opts) {
   const logs = []
   const info = await Template.build(template, unique('started'), { onBuildLogs: (l) => logs.push(l), ...opts })
@@ -54,7 +55,7 @@ for (const [what, start, ready] of [
 }
 
 test('a start command inherits the user, directory and environment of the steps', async () => {
-  const template = base().setUser('root').runCmd('mkdir -p /srv/app').setEnvs({ MODE: 'production' }).setWorkdir('/srv/app')
+  const template = small().setUser('root').runCmd('mkdir -p /srv/app').setEnvs({ MODE: 'production' }).setWorkdir('/srv/app')
     .setStartCmd('echo "$(whoami) $(pwd) $MODE" > /tmp/as; sleep 1234', waitForFile('/tmp/as'))
   await built(template, (info) => using(Sandbox.create(info.name), async (s) => {
     await eventually(async () => (await s.files.read('/tmp/as')) === 'root /srv/app production\n', 'the start command\'s words')
@@ -62,7 +63,7 @@ test('a start command inherits the user, directory and environment of the steps'
 })
 
 test('without a start command, the build still waits for the ready command', async () => {
-  await built(base().runCmd('echo there > /tmp/there').setReadyCmd('test -f /tmp/there'), (info) => using(Sandbox.create(info.name), async (s) => {
+  await built(small().runCmd('echo there > /tmp/there').setReadyCmd('test -f /tmp/there'), (info) => using(Sandbox.create(info.name), async (s) => {
     assert.equal(await s.files.read('/tmp/there'), 'there\n')
   }))
 })
@@ -77,7 +78,7 @@ test('a failing start command fails the build', async () => {
 })
 
 test('a derived template runs its own start command', async () => {
-  await built(base().setStartCmd('echo first > /tmp/who; sleep 1234', waitForFile('/tmp/who')), async (first) => {
+  await built(small().setStartCmd('echo first > /tmp/who; sleep 1234', waitForFile('/tmp/who')), async (first) => {
     await built(Template().fromTemplate(first.name).runCmd('echo more > more').setStartCmd('echo second > /tmp/who; sleep 1234', waitForFile('/tmp/who')), (second) =>
       using(Sandbox.create(second.name), async (s) => assert.equal((await s.commands.run('cat /tmp/who more')).stdout, 'second\nmore\n')))
   })

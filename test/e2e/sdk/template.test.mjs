@@ -1,4 +1,4 @@
-// Tests Template.build and its results, based on the default template.
+// Tests Template.build and its results. TestSDK creates the template `small`.
 import { BuildError, FileUploadError, Sandbox, Template, TemplateError, defaultBuildLogger } from 'e2b'
 import assert from 'node:assert/strict'
 import { mkdir, symlink, writeFile, chmod } from 'node:fs/promises'
@@ -58,7 +58,7 @@ test('every kind of step, in order, with logs', async () => {
 })
 
 test('sandboxes have the size requested in the build', async () => {
-  await built(Template().fromTemplate('base').runCmd('true'), async (info) => {
+  await built(Template().fromTemplate('small').runCmd('true'), async (info) => {
     await using(Sandbox.create(info.name), async (s) => {
       const r = await s.commands.run("nproc; free -m | awk '/Mem:/ {print $2}'")
       const [cpus, memory] = r.stdout.trim().split('\n').map(Number)
@@ -113,7 +113,7 @@ test('copy merges into an existing directory', async () => {
   await inDirectory(async (dir) => {
     await mkdir(join(dir, 'etc'))
     await writeFile(join(dir, 'etc/mine'), 'mine')
-    const template = Template({ fileContextPath: dir }).fromTemplate('base').setUser('root').copy('etc', '/etc').setUser('user')
+    const template = Template({ fileContextPath: dir }).fromTemplate('small').setUser('root').copy('etc', '/etc').setUser('user')
     assert.equal(await outputOf(template, 'cat /etc/mine; test -s /etc/passwd && echo " and the rest"; stat -c %a /etc'), 'mine and the rest\n755\n')
   })
 })
@@ -121,17 +121,17 @@ test('copy merges into an existing directory', async () => {
 test('unchanged files are uploaded once', async () => {
   await inDirectory(async (dir) => {
     await writeFile(join(dir, 'data'), unique('content'))
-    const template = () => Template({ fileContextPath: dir }).fromTemplate('base').copy('data', 'data')
+    const template = () => Template({ fileContextPath: dir }).fromTemplate('small').copy('data', 'data')
     await built(template(), (_, logs) => assert.match(logs.map(String).join('\n'), /Uploaded 'data'/))
     await built(template(), (_, logs) => assert.match(logs.map(String).join('\n'), /Skipping upload of 'data', already cached/))
-    const forced = Template({ fileContextPath: dir }).fromTemplate('base').copy('data', 'data', { forceUpload: true })
+    const forced = Template({ fileContextPath: dir }).fromTemplate('small').copy('data', 'data', { forceUpload: true })
     await built(forced, (_, logs) => assert.match(logs.map(String).join('\n'), /Uploaded 'data'/))
   })
 })
 
 test('completed steps are cached unless the cache is skipped', async () => {
   const mark = unique('mark')
-  const template = () => Template().fromTemplate('base').runCmd(`echo ${mark} $(cat /proc/sys/kernel/random/uuid) > stamp`)
+  const template = () => Template().fromTemplate('small').runCmd(`echo ${mark} $(cat /proc/sys/kernel/random/uuid) > stamp`)
   const stamp = (info) => using(Sandbox.create(info.name), (s) => s.files.read('stamp'))
   await built(template(), async (first, logs) => {
     assert.doesNotMatch(logs.map(String).join('\n'), /CACHED/)
@@ -144,7 +144,7 @@ test('completed steps are cached unless the cache is skipped', async () => {
       assert.doesNotMatch(logs.map(String).join('\n'), /CACHED/)
       assert.notEqual(await stamp(third), was)
     }, { skipCache: true })
-    const partly = Template().fromTemplate('base').runCmd('echo first > first').skipCache().runCmd(`echo ${mark} $(cat /proc/sys/kernel/random/uuid) > stamp`)
+    const partly = Template().fromTemplate('small').runCmd('echo first > first').skipCache().runCmd(`echo ${mark} $(cat /proc/sys/kernel/random/uuid) > stamp`)
     await built(partly, async (a) => {
       const was = await stamp(a)
       await built(partly, async (b) => assert.notEqual(await stamp(b), was))
@@ -154,7 +154,7 @@ test('completed steps are cached unless the cache is skipped', async () => {
 
 test('a template from a template, and a new build under the same name', async () => {
   const name = unique('chain')
-  const build = (text, from = 'base') => Template.build(Template().fromTemplate(from).runCmd(`echo ${text} >> trail`), name)
+  const build = (text, from = 'small') => Template.build(Template().fromTemplate(from).runCmd(`echo ${text} >> trail`), name)
   const read = (from) => using(Sandbox.create(from), (s) => s.files.read('trail'))
   const first = await build('one')
   try {
@@ -180,7 +180,7 @@ test('a template from a template, and a new build under the same name', async ()
 test('a failing step is reported with its source line', async () => {
   const name = unique('fails')
   const logs = []
-  const template = Template().fromTemplate('base')
+  const template = Template().fromTemplate('small')
     .runCmd('echo fine')
     .runCmd('echo this goes wrong >&2; exit 7')
   const error = await Template.build(template, name, { onBuildLogs: (l) => logs.push(l) }).then(() => assert.fail('it was built'), (e) => e)
@@ -214,21 +214,21 @@ test('other build failures report their cause', async () => {
   const image = await attempt(Template().fromImage('127.0.0.1:1/no/such:image'))
   assert.ok(image instanceof BuildError, String(image))
   assert.match(image.message, /127\.0\.0\.1:1/)
-  const user = await attempt(Template().fromTemplate('base').runCmd('true', { user: 'nobodyhere' }))
+  const user = await attempt(Template().fromTemplate('small').runCmd('true', { user: 'nobodyhere' }))
   assert.match(user.message, /nobodyhere/)
   const greedy = await attempt(Template().fromTemplate('base').runCmd('python3 -c "b\'x\' * (3 << 30)"'))
   assert.match(greedy.message, /out of memory: python3.*more memory/)
-  assert.throws(() => Template({ fileContextPath: '/tmp' }).fromTemplate('base').copy('../etc/passwd', '/x'), TemplateError)
-  await assert.rejects(Template.build(Template({ fileContextPath: '/tmp' }).fromTemplate('base').copy('no-such-file-here', '/x'), unique('fails')), /No files found/)
-  for (const name of ['BAD NAME', 'a/b/c/d', '']) await assert.rejects(Template.build(Template().fromTemplate('base'), name), undefined, name)
+  assert.throws(() => Template({ fileContextPath: '/tmp' }).fromTemplate('small').copy('../etc/passwd', '/x'), TemplateError)
+  await assert.rejects(Template.build(Template({ fileContextPath: '/tmp' }).fromTemplate('small').copy('no-such-file-here', '/x'), unique('fails')), /No files found/)
+  for (const name of ['BAD NAME', 'a/b/c/d', '']) await assert.rejects(Template.build(Template().fromTemplate('small'), name), undefined, name)
   for (const bad of [{ cpuCount: 0 }, { memoryMB: 1 }, { memoryMB: 513 }]) {
-    await assert.rejects(Template.build(Template().fromTemplate('base'), unique('fails'), bad), /400/, JSON.stringify(bad))
+    await assert.rejects(Template.build(Template().fromTemplate('small'), unique('fails'), bad), /400/, JSON.stringify(bad))
   }
   assert.ok(FileUploadError)
 })
 
 test('a background build can be polled for its status', async () => {
-  const info = await Template.buildInBackground(Template().fromTemplate('base').runCmd('for i in 1 2 3 4 5; do echo line $i; done'), unique('background'))
+  const info = await Template.buildInBackground(Template().fromTemplate('small').runCmd('for i in 1 2 3 4 5; do echo line $i; done'), unique('background'))
   try {
     const seen = []
     const states = new Set()
@@ -251,7 +251,7 @@ test('a background build can be polled for its status', async () => {
 })
 
 test('long build logs are paginated without loss', async () => {
-  const template = Template().fromTemplate('base').runCmd('for i in $(seq 1 350); do echo "row $i"; done')
+  const template = Template().fromTemplate('small').runCmd('for i in $(seq 1 350); do echo "row $i"; done')
   await built(template, (_, logs) => {
     const rows = logs.map((l) => l.message.match(/row (\d+)$/)?.[1]).filter(Boolean).map(Number)
     assert.deepEqual(rows, Array.from({ length: 350 }, (_, i) => i + 1))
@@ -259,7 +259,7 @@ test('long build logs are paginated without loss', async () => {
 })
 
 test('concurrent builds', async () => {
-  const infos = await Promise.all([0, 1, 2].map((i) => Template.build(Template().fromTemplate('base').runCmd(`echo ${i} > number`), unique('parallel'))))
+  const infos = await Promise.all([0, 1, 2].map((i) => Template.build(Template().fromTemplate('small').runCmd(`echo ${i} > number`), unique('parallel'))))
   try {
     const numbers = await Promise.all(infos.map((i) => using(Sandbox.create(i.name), (s) => s.files.read('number'))))
     assert.deepEqual(numbers, ['0\n', '1\n', '2\n'])
@@ -269,12 +269,12 @@ test('concurrent builds', async () => {
 })
 
 test('exists reports whether a template name is in use', async () => {
-  await built(Template().fromTemplate('base'), async (info) => {
+  await built(Template().fromTemplate('small'), async (info) => {
     assert.equal(await Template.exists(info.name), true)
     assert.equal(await Template.aliasExists(info.name), true)
     assert.equal(await Template.exists(unique('none')), false)
   })
-  const info = await Template.build(Template().fromTemplate('base'), { alias: unique('legacy'), onBuildLogs: defaultBuildLogger({ minLevel: 'error' }) })
+  const info = await Template.build(Template().fromTemplate('small'), { alias: unique('legacy'), onBuildLogs: defaultBuildLogger({ minLevel: 'error' }) })
   assert.equal(await Template.exists(info.alias), true)
   assert.equal((await call(`/templates/${info.templateId}`, { method: 'DELETE' })).status, 204)
   assert.equal((await call(`/templates/${info.templateId}`, { method: 'DELETE' })).status, 404)
@@ -283,7 +283,7 @@ test('exists reports whether a template name is in use', async () => {
 
 test('tags refer to builds', async () => {
   const name = unique('tagged')
-  const build = (text, opts, as = name) => Template.build(Template().fromTemplate('base').runCmd(`echo ${text} > version`), as, opts)
+  const build = (text, opts, as = name) => Template.build(Template().fromTemplate('small').runCmd(`echo ${text} > version`), as, opts)
   const read = (from) => using(Sandbox.create(from), (s) => s.files.read('version'))
   const tags = async () => Object.fromEntries((await Template.getTags(name)).map((t) => { assert.ok(t.createdAt instanceof Date); return [t.tag, t.buildId] }))
   const first = await build('1', { tags: ['v1', 'stable'] })
