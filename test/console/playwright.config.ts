@@ -11,6 +11,7 @@ export default defineConfig({
   use: {
     baseURL: process.env.CONSOLE_URL,
     launchOptions: { executablePath: process.env.CONSOLE_CHROMIUM },
+    contextOptions: { reducedMotion: 'reduce' }, // the browser draws each frame of an animation in software
     actionTimeout: 90_000,
     screenshot: 'only-on-failure',
   },
