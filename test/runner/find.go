@@ -21,8 +21,7 @@ type testFunc struct {
 	pkg, name string
 	// constraint is the file's //go:build line, or nil.
 	constraint constraint.Expr
-	// usesHost is set if a test file of the package checks for root or runs the go command. Go's test cache sees neither the state of the
-	// host nor the sources that the command reads.
+	// usesHost is set if a test file of the package runs programs or checks for root. Go's test cache does not see such inputs.
 	usesHost bool
 }
 
@@ -35,7 +34,7 @@ func (t testFunc) builtWith(tag string) bool {
 
 var (
 	testName = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
-	hostUse  = regexp.MustCompile(`\.Gete?uid\(\)|\bNeedRoot\(|"go", "`)
+	hostUse  = regexp.MustCompile(`"os/exec"|\.Gete?uid\(\)|\bNeedRoot\(`)
 )
 
 // ignoredDir reports whether a directory holds no packages of the module.

@@ -115,10 +115,10 @@ func TestSlow(t *testing.T) { if _, err := os.Stat("../input/bad"); err == nil {
 func TestOnlyHermeticPackagesAreCached(t *testing.T) {
 	t.Chdir(newModule(t, map[string]string{
 		"pure/a_test.go":   "package a\nimport \"testing\"\nfunc TestPure(t *testing.T) {}",
-		"root/a/a_test.go": "package a\nimport (\"os\"; \"testing\")\nfunc TestRoot(t *testing.T) { os.Get" + "euid() }",
-		"go/a/a_test.go":   "package a\nimport \"testing\"\nfunc TestGo(t *testing.T) { t.Log(\"go\", \"build\") }",
+		"root/a/a_test.go": "package a\nimport (\"os\"; \"testing\")\nfunc TestRoot(t *testing.T) { os.Getuid() }",
+		"exec/a/a_test.go": "package a\nimport (_ \"os/exec\"; \"testing\")\nfunc TestExec(t *testing.T) {}",
 	}))
-	all := []suite{{name: "unit", packages: []string{"pure", "root/a", "go/a"}, batch: true, timeout: time.Minute}}
+	all := []suite{{name: "unit", packages: []string{"pure", "root/a", "exec/a"}, batch: true, timeout: time.Minute}}
 	var linked os.FileInfo
 	for _, step := range []struct{ command, cached string }{{"test", `\d`}, {"test", "1"}, {"full", "0"}} {
 		if out, err := execute(t, all, t.TempDir(), step.command); err != nil || !regexp.MustCompile(`\nunit +3 +0 +`+step.cached+` `).MatchString(out) {
