@@ -20,8 +20,8 @@ type job struct {
 	// command returns the process's command line. It compiles the test binary if necessary.
 	command func() ([]string, error)
 	dir     string
-	// start starts the process.
-	start func(*exec.Cmd) error
+	// slack is the process's timer slack. Zero keeps the runner's.
+	slack time.Duration
 }
 
 // binaries compiles each test binary once.
@@ -73,9 +73,8 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 		}
 	}
 	for i, j := range jobs {
-		jobs[i].start = (*exec.Cmd).Start
 		if j.suite.tier == tierDefault && r.name != "full" {
-			jobs[i].start = startWithSlack
+			jobs[i].slack = timerSlack
 		}
 	}
 	return jobs, nil
@@ -161,7 +160,7 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 		cmd.Env = append(slices.DeleteFunc(cmd.Environ(), isDeveloperSetting), env...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		cmd.WaitDelay = 10 * time.Second
-		if err = j.start(cmd); err == nil {
+		if err = startWithSlack(cmd, j.slack); err == nil {
 			err = cmd.Wait()
 		}
 		if cmd.ProcessState != nil {

@@ -152,11 +152,26 @@ func TestMany(t *testing.T) {
 }
 
 func TestStartWithSlack(t *testing.T) {
+	const slack = timerSlack + 1 // this test may have inherited timerSlack
 	var out strings.Builder
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "cat /proc/self/timerslack_ns; :")
 	cmd.Stdout = &out
-	if err := errors.Join(startWithSlack(cmd), cmd.Wait()); err != nil || out.String() != fmt.Sprintln(timerSlack.Nanoseconds()) {
-		t.Errorf("the slack of a grandchild: %q, %v; want %v", out.String(), err, timerSlack)
+	if err := errors.Join(startWithSlack(cmd, slack), cmd.Wait()); err != nil || out.String() != fmt.Sprintln(slack.Nanoseconds()) {
+		t.Errorf("the slack of a grandchild: %q, %v; want %v", out.String(), err, slack)
+	}
+}
+
+func TestOnlyDefaultSuitesHaveSlack(t *testing.T) {
+	for _, tt := range []struct {
+		command string
+		tier    tier
+		want    time.Duration
+	}{{"test", tierDefault, timerSlack}, {"due", tierSlow, 0}, {"full", tierDefault, 0}} {
+		all := []suite{{name: "a", tier: tt.tier, packages: []string{"a"}}}
+		r := &run{name: tt.command, all: all, selected: all, tests: []testFunc{{pkg: "a", name: "TestA"}}}
+		if jobs, err := r.jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].slack != tt.want {
+			t.Errorf("%+v: jobs %+v, %v", tt, jobs, err)
+		}
 	}
 }
 

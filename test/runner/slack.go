@@ -13,12 +13,15 @@ import (
 // daemons and sentries, those wakeups use a tenth of the CPUs.
 const timerSlack = 2 * time.Millisecond
 
-// startWithSlack starts a process with timerSlack, which its descendants inherit.
-func startWithSlack(cmd *exec.Cmd) error {
+// startWithSlack starts a process with a timer slack, which its descendants inherit. With zero, it inherits the runner's.
+func startWithSlack(cmd *exec.Cmd, slack time.Duration) error {
+	if slack == 0 {
+		return cmd.Start()
+	}
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the slack belongs to the thread, which ends with this goroutine
-		if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
+		if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0); err != nil { //nolint:gosec // it is positive
 			done <- fmt.Errorf("set the timer slack: %w", err)
 			return
 		}
