@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// linkSentry gives a new node a hard link to the sentry that `make build` embedded. Unpacking it would take most of the node's start.
+// linkSentry gives a new node a hard link to the sentry that `make build` embedded, so that the node does not unpack it.
 // A Daemon and an installed host still unpack theirs, and so does a host for which the link fails.
 func (m *Machine) linkSentry(args []string) {
 	line := " " + strings.Join(args, " ") + " "
