@@ -20,7 +20,7 @@ func startWithSlack(cmd *exec.Cmd, slack time.Duration) error {
 	}
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // the slack belongs to the thread, which ends with this goroutine
+		runtime.LockOSThread()                                                              // the slack belongs to the thread, which ends with this goroutine
 		if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0); err != nil { //nolint:gosec // it is positive
 			done <- fmt.Errorf("set the timer slack: %w", err)
 			return
