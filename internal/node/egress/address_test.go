@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/ipv4"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 // manyAddresses returns n addresses that are not adjacent, and that the lab does not use.
@@ -105,6 +106,28 @@ func TestByteCountsByAddress(t *testing.T) {
 	must(t, l.node.Release(t.Context(), g.SandboxID))
 	want("tcp", otherResolver+":80", 1, 2*size)
 	want("icmp", webAddr, 28, 28)
+}
+
+// A change of rules reaches the filter and the firewall concurrently. The firewall deletes the kernel's counts, and must not depend on
+// the supervisor to have read them.
+func TestByteCountsWhileTheFilterIsBusy(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(only(webAddr, otherAddr))
+	changed := make(chan error, 1)
+	func() {
+		l.node.filter.opMu.Lock()
+		defer l.node.filter.opMu.Unlock()
+		must(t, g.echo("udp4", otherAddr+echoPort, strings.Repeat("x", 999)))
+		idle := g.mustDial("tcp4", otherAddr+echoPort)
+		go func() { changed <- l.node.SetPolicy(t.Context(), g.SandboxID, guestnet.Policy{Rules: only(webAddr)}) }()
+		_, err := idle.Read(make([]byte, 1)) // the reset follows the deletion
+		wantCut(t, "an idle connection", err)
+	}()
+	must(t, <-changed)
+	if e := g.wantLogged("allowed udp", otherAddr+echoPort, "closed=true"); e.SentBytes < 1000 || e.ReceivedBytes < 1000 {
+		t.Errorf("%+v, want at least 1000 bytes in each direction", e)
+	}
+	g.wantLogged("allowed tcp", otherAddr+echoPort, "closed=true")
 }
 
 func TestNoRuleOpensBlockedAddresses(t *testing.T) {

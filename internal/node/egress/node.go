@@ -51,6 +51,9 @@ func New(cfg Config) *Node {
 	}
 	n := &Node{Node: cfg.Network, cfg: cfg, filter: newSupervisor(cfg), holder: holder{cfg: cfg}}
 	cfg.Network.LogQueries(n.filter.logQuery)
+	if cfg.Network.Manager != nil {
+		cfg.Network.BeforeCut(n.filter.meter.Refresh)
+	}
 	return n
 }
 

@@ -28,11 +28,11 @@ const (
 type supervisor struct {
 	cfg     Config
 	queries chan query
+	meter   meter.Meter // opened with the first process, if the kernel supports it
 
 	opMu    sync.Mutex
-	process *process     // nil if none is connected
-	sockets sockets      // nil until the first process
-	meter   *meter.Meter // as sockets, or if the kernel does not support it
+	process *process // nil if none is connected
+	sockets sockets  // nil until the first process
 
 	mu     sync.Mutex
 	guests map[types.SandboxID]filter.Guest
@@ -76,9 +76,6 @@ func (s *supervisor) put(ctx context.Context, g filter.Guest) error {
 	s.opMu.Lock()
 	defer s.opMu.Unlock()
 	s.expect(g)
-	if s.meter != nil {
-		s.meter.Refresh(g.Address)
-	}
 	if s.send(ctx, &request{Put: &g}) {
 		return nil
 	}
@@ -116,25 +113,17 @@ func (s *supervisor) remove(ctx context.Context, id types.SandboxID) {
 	g := s.guests[id]
 	delete(s.guests, id)
 	s.mu.Unlock()
-	if s.meter != nil {
-		for _, f := range s.meter.Remove(g.Address) {
-			s.send(ctx, &request{Log: &query{f.Guest, f.Entry}})
-		}
+	for _, f := range s.meter.Remove(g.Address) {
+		s.send(ctx, &request{Log: &query{f.Guest, f.Entry}})
 	}
 	s.send(ctx, &request{Remove: g.Address})
 }
 
 // logEnded logs the byte counts of the connections that were allowed by address and have ended.
 func (s *supervisor) logEnded(ctx context.Context) {
-	var due []*meter.Flow
-	s.opMu.Lock()
-	if s.meter != nil {
-		due = s.meter.Due(time.Now())
-	}
-	s.opMu.Unlock()
-	for _, f := range due {
+	for _, f := range s.meter.Due(time.Now()) {
 		s.opMu.Lock() // for each, so that a change of rules does not wait for all
-		if s.meter != nil && s.meter.Poll(f) {
+		if s.meter.Poll(f) {
 			s.send(ctx, &request{Log: &query{f.Guest, f.Entry}})
 		}
 		s.opMu.Unlock()
@@ -189,13 +178,8 @@ func (s *supervisor) connect(ctx context.Context) error {
 	return nil
 }
 
-// openMeter opens the meter unless it is open. The caller holds opMu.
 func (s *supervisor) openMeter(ctx context.Context) {
-	if s.meter != nil {
-		return
-	}
-	var err error
-	if s.meter, err = meter.Open(s.cfg.Network.Filter().MeterGroup); err != nil {
+	if err := s.meter.Open(s.cfg.Network.Filter().MeterGroup); err != nil {
 		s.cfg.Log.WarnContext(ctx, "egress logs will lack the byte counts of connections that are allowed by address", slog.Any("err", err))
 	}
 }
@@ -308,9 +292,7 @@ func (s *supervisor) close() {
 	if s.process != nil {
 		s.process.close()
 	}
-	if s.meter != nil {
-		s.meter.Close()
-	}
+	s.meter.Close()
 	s.sockets.close()
-	s.process, s.sockets, s.meter = nil, nil, nil
+	s.process, s.sockets = nil, nil
 }

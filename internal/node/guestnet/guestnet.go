@@ -97,6 +97,8 @@ type Manager struct {
 	wake chan struct{}
 	// staleAdded signals that stale or restricted has a new address.
 	staleAdded chan struct{}
+	// beforeCut is nil unless BeforeCut has set it.
+	beforeCut func(guest netip.Addr)
 
 	mu       sync.Mutex
 	indexes  *indexAllocator

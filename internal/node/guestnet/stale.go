@@ -39,6 +39,24 @@ func (m *Manager) checkDenied(guest netip.Addr) {
 	m.wakeResets()
 }
 
+// BeforeCut sets a function that runs before the Manager deletes the tracking entries, and so the byte counts, of connections that a
+// guest's new rules deny. Call it before Run.
+func (m *Manager) BeforeCut(f func(guest netip.Addr)) { m.beforeCut = f }
+
+// announceCuts extends denies to call beforeCut at the first denied connection of each guest. The entries have all been listed by then,
+// so none that is deleted is newer than the call.
+func (m *Manager) announceCuts(denies func(c flow, tcp bool) bool) func(c flow, tcp bool) bool {
+	announced := make(map[netip.Addr]bool)
+	return func(c flow, tcp bool) bool {
+		denied := denies(c, tcp)
+		if guest := c.guest.Addr(); denied && m.beforeCut != nil && !announced[guest] {
+			announced[guest] = true
+			m.beforeCut(guest)
+		}
+		return denied
+	}
+}
+
 func (m *Manager) wakeResets() {
 	select {
 	case m.staleAdded <- struct{}{}:
@@ -78,7 +96,7 @@ func (m *Manager) resetStale(ctx context.Context) {
 // It deletes the tracking entries of peers that are gone, because those translate to addresses that no longer exist. It treats the
 // peers that the rules of a restricted guest deny as gone.
 func (m *Manager) takeFlows(stale map[netip.Addr]struct{}, restricted []netip.Addr) (map[int]flows, error) {
-	filter := &staleFilter{plan: m.plan, gone: m.fw.gone(stale), denies: m.fw.denies(restricted), found: make(map[int]flows)}
+	filter := &staleFilter{plan: m.plan, gone: m.fw.gone(stale), denies: m.announceCuts(m.fw.denies(restricted)), found: make(map[int]flows)}
 	err := inNamespace(m.host, func() error {
 		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, filter)
 		return err

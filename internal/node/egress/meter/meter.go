@@ -1,7 +1,7 @@
 // Package meter counts the bytes of the connections that outbound rules allow by address. They bypass the egress filter, so a Meter follows
 // each in the kernel's connection tracking, from the firewall's log entry to its end.
 //
-// It enables net.netfilter.nf_conntrack_acct, and never disables it. A Meter is not safe for concurrent use.
+// It enables net.netfilter.nf_conntrack_acct, and never disables it. A Meter is safe for concurrent use.
 package meter
 
 import (
@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -21,15 +22,18 @@ import (
 const (
 	// maxFlows limits the followed connections of one guest. Further ones get no byte counts.
 	maxFlows = 1024
+	// firstPoll delays the first poll. The firewall logs a packet before the kernel lists its connection, which would seem to have ended.
+	firstPoll = 100 * time.Millisecond
 	// maxInterval limits the time between two polls of a connection. The kernel tracks a reset connection for 10 more seconds.
 	maxInterval = 8 * time.Second
 )
 
-// Meter follows the connections of a node's guests.
+// Meter follows the connections of a node's guests. It follows none until Open succeeds.
 type Meter struct {
-	packets   int // the NFLOG socket
+	mu        sync.Mutex // held across netlink calls, which do not wait
+	packets   int        // the NFLOG socket
 	buf       []byte
-	conntrack *netlink.Conn
+	conntrack *netlink.Conn // nil unless open
 	// flows has the connections of each guest, by their encoded tuple.
 	flows map[netip.Addr]map[string]*Flow
 }
@@ -44,28 +48,41 @@ type Flow struct {
 	start, due time.Time
 }
 
-// Open returns a Meter for the connections whose first packet the firewall sends to an NFLOG group.
-func Open(group uint16) (*Meter, error) {
+// Open starts to follow the connections whose first packet the firewall sends to an NFLOG group. It does nothing on an open Meter.
+func (m *Meter) Open(group uint16) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.conntrack != nil {
+		return nil
+	}
 	if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_acct", []byte("1"), 0); err != nil {
-		return nil, fmt.Errorf("enable connection accounting: %w", err)
+		return fmt.Errorf("enable connection accounting: %w", err)
 	}
 	conntrack, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err != nil {
-		return nil, fmt.Errorf("open netlink: %w", err)
+		return fmt.Errorf("open netlink: %w", err)
 	}
 	packets, err := filter.OpenPacketLog(group)
 	if err != nil {
-		return nil, errors.Join(err, conntrack.Close())
+		return errors.Join(err, conntrack.Close())
 	}
-	return &Meter{packets: packets, buf: make([]byte, 64<<10), conntrack: conntrack, flows: make(map[netip.Addr]map[string]*Flow)}, nil
+	m.packets, m.buf, m.conntrack, m.flows = packets, make([]byte, 64<<10), conntrack, make(map[netip.Addr]map[string]*Flow)
+	return nil
 }
 
-// Close closes the sockets.
-func (m *Meter) Close() { _, _ = unix.Close(m.packets), m.conntrack.Close() } // nothing is buffered
+// Close closes the sockets, and stops following all connections.
+func (m *Meter) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.conntrack != nil {
+		_, _ = unix.Close(m.packets), m.conntrack.Close() // nothing is buffered
+	}
+	m.conntrack, m.flows = nil, nil
+}
 
 // receive starts to follow the connections that the firewall has logged since the last call.
 func (m *Meter) receive(now time.Time) {
-	for {
+	for m.conntrack != nil {
 		n, _, err := unix.Recvfrom(m.packets, m.buf, unix.MSG_DONTWAIT)
 		if err != nil {
 			return
@@ -80,13 +97,15 @@ func (m *Meter) receive(now time.Time) {
 				m.flows[guest] = make(map[string]*Flow)
 			}
 			e.Verdict, e.Closed = types.EgressAllowed, true
-			m.flows[guest][tuple] = &Flow{Guest: guest, Entry: e, tuple: tuple, start: now, due: now}
+			m.flows[guest][tuple] = &Flow{Guest: guest, Entry: e, tuple: tuple, start: now, due: now.Add(firstPoll)}
 		}
 	}
 }
 
 // Due returns the connections to poll. Call it several times a second.
 func (m *Meter) Due(now time.Time) (due []*Flow) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.receive(now)
 	for _, flows := range m.flows {
 		for _, f := range flows {
@@ -100,6 +119,8 @@ func (m *Meter) Due(now time.Time) (due []*Flow) {
 
 // Poll updates a connection's counts. It reports true once, when the connection has ended and has counts.
 func (m *Meter) Poll(f *Flow) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.flows[f.Guest][f.tuple] != f || m.read(f) {
 		return false
 	}
@@ -111,6 +132,12 @@ func (m *Meter) Poll(f *Flow) bool {
 
 // Refresh updates the counts of a guest's connections. Call it before cutting any, because that deletes the kernel's counts.
 func (m *Meter) Refresh(guest netip.Addr) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.refresh(guest)
+}
+
+func (m *Meter) refresh(guest netip.Addr) {
 	m.receive(time.Now())
 	for _, f := range m.flows[guest] {
 		m.read(f)
@@ -119,7 +146,9 @@ func (m *Meter) Refresh(guest netip.Addr) {
 
 // Remove stops following a guest's connections, and returns those that have counts.
 func (m *Meter) Remove(guest netip.Addr) (ended []*Flow) {
-	m.Refresh(guest)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.refresh(guest)
 	for _, f := range m.flows[guest] {
 		if f.Entry.SentBytes > 0 {
 			ended = append(ended, f)
