@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cloister-dev/cloister/internal/lib/releasetest"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -48,18 +49,16 @@ func TestReference(t *testing.T) {
 	}
 }
 
-// TestReleasedNamesRemain checks that the event types and metrics of earlier releases still exist. A release adds its names to the file.
+// TestReleasedNamesRemain checks that the event types and metrics of earlier releases still exist.
 func TestReleasedNamesRemain(t *testing.T) {
-	released, err := os.ReadFile("testdata/released.txt")
-	page, pageErr := os.ReadFile(reference) // TestReference compares it with the code
-	if err != nil || pageErr != nil {
-		t.Fatal(err, pageErr)
+	var names []string
+	for _, e := range cluster.EventTypes() {
+		names = append(names, fmt.Sprint(e.Name))
 	}
-	for name := range strings.FieldsSeq(string(released)) {
-		if !strings.Contains(string(page), "| `"+name+"` |") {
-			t.Errorf("%s was released and no longer exists", name)
-		}
+	for _, m := range metrics(t) {
+		names = append(names, m.name)
 	}
+	releasetest.Check(t, names)
 }
 
 // metrics parses the source code, because most metrics are registered only in a running daemon.
