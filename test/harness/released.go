@@ -9,11 +9,15 @@ import (
 	"testing"
 )
 
-// The commits of the releases.
+// The commits of the releases, oldest first. test/script/compat reads the last one.
 const (
 	Release01 = "4987de9"
 	Release02 = "3c3d1a0c"
+	Release03 = "a16599f8"
 )
+
+// Releases returns the commits of all releases, oldest first.
+func Releases() []string { return []string{Release01, Release02, Release03} }
 
 // Released returns the binary of the oldest supported release.
 func Released(tb testing.TB) string {
@@ -24,26 +28,33 @@ func Released(tb testing.TB) string {
 // Release returns the binary of a released commit. The first call on a host builds it from the git history and caches it.
 func Release(tb testing.TB, released string) string {
 	tb.Helper()
-	defer Lock(tb, "released")()
+	defer Lock(tb, "released/"+released)()
 	program := filepath.Join(cacheDir(tb), "released", released, "cloister")
 	if _, err := os.Stat(program); err == nil {
 		return program
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		tb.Fatal(err)
 	}
-	tree := tb.TempDir()
-	for _, command := range []string{
-		`git archive ` + released + ` | tar -x -C "$0"`,
-		`make -C "$0" build VERSION=` + released,
-		`mkdir -p "$(dirname "$1")" && cp "$0/bin/cloister" "$1.new" && mv "$1.new" "$1"`,
-	} {
-		cmd := exec.CommandContext(tb.Context(), "bash", "-o", "pipefail", "-ec", command, tree, program) //nolint:gosec // the test's own commands
-		cmd.Dir = Root()
-		if out, err := cmd.CombinedOutput(); err != nil {
-			tb.Fatalf("build the released binary: %s: %v\n%s", command, err, out)
-		}
-	}
+	shell(tb, `make -C "$0" build VERSION="$2"; install -D "$0/bin/cloister" "$1.new"; mv "$1.new" "$1"`, ReleaseSource(tb, released), program, released)
 	return program
+}
+
+// ReleaseSource returns a temporary directory with the source tree of a released commit.
+func ReleaseSource(tb testing.TB, released string) string {
+	tb.Helper()
+	tree := tb.TempDir()
+	shell(tb, `git archive "$0" | tar -x -C "$1"`, released, tree)
+	return tree
+}
+
+// shell runs a script in the root of the source tree. The arguments start at $0.
+func shell(tb testing.TB, script string, args ...string) {
+	tb.Helper()
+	cmd := exec.CommandContext(tb.Context(), "bash", append([]string{"-o", "pipefail", "-ec", script}, args...)...)
+	cmd.Dir = Root()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		tb.Fatalf("%s with %q: %v\n%s", script, args, err, out)
+	}
 }
 
 // Use sets the binary for later starts.

@@ -9,11 +9,18 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestReleasedDataOpens fills a data directory with the oldest release and opens it with this version. Running and paused sandboxes,
+// TestReleasedDataOpens fills a data directory with each release and opens it with this version. Running and paused sandboxes,
 // snapshots, templates, keys and events must all survive.
 func TestReleasedDataOpens(t *testing.T) {
+	for _, commit := range harness.Releases() {
+		t.Run(commit, func(t *testing.T) { openDataOf(t, commit) })
+	}
+}
+
+func openDataOf(t *testing.T, commit string) {
+	t.Helper()
 	d := harness.New(t, harness.Debian, "--pool-min", "0", "--pool-max", "0", "--reserved-disk", "16MiB", "--sandbox-disk", "256MiB")
-	d.Use(harness.Released(t))
+	d.Use(harness.Release(t, commit))
 	d.Up()
 	c := d.Client()
 	count := "while :; do printf . >> count; sleep 0.1; done </dev/null >/dev/null 2>&1 & echo precious > kept; sync"

@@ -1,0 +1,84 @@
+package hosts_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// TestReleasedObjectsOpen stores the other kinds of objects that each release has, with its own CLI, and uses them with this version.
+func TestReleasedObjectsOpen(t *testing.T) {
+	for i, commit := range harness.Releases() {
+		t.Run(commit, func(t *testing.T) { openObjectsOf(t, commit, i+1) })
+	}
+}
+
+// openObjectsOf tests the release 0.minor.
+func openObjectsOf(t *testing.T, commit string, minor int) {
+	t.Helper()
+	old := harness.Release(t, commit)
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Program: old})
+	cli := func(command string, want ...string) string {
+		t.Helper()
+		out := mustRun(t, c.Server, strings.Fields(command)...)
+		hasAll(t, out, 0, 0, want...)
+		return strings.TrimSpace(out)
+	}
+	const text = "correct-horse-battery"
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	backup, token, kinds := t.TempDir()+"/ --backup-passphrase-file "+file, c.Token("node").Text, []string{"key"}
+	if minor >= 2 {
+		kinds = append(kinds, "project", "user", "network", "volume")
+	}
+	for _, kind := range kinds {
+		cli(kind + " create stored")
+	}
+	if minor >= 2 {
+		cli("volume cp " + file + " stored:/file")
+		cli("image add stored " + smallDisk(t))
+		cli("vm create stored --image stored --memory 64MiB --disk 64MiB")
+		talk(t, c.Client(), "stored", "", "start 1")
+		kinds = append(kinds, "image", "vm")
+	}
+	if minor >= 3 {
+		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, old, c.Server.DataDir(), file)
+		hasAll(t, out, code, 0)
+		cli("backup create " + backup)
+		kinds = append(kinds, "secret")
+	}
+	checkRecords := func() {
+		t.Helper()
+		for _, kind := range kinds {
+			cli(kind+" ls", "stored")
+		}
+		cli("audit verify")
+	}
+
+	c.Server.Signal(os.Interrupt)
+	c.Server.Use(harness.Binary(t))
+	c.Server.Again()
+	c.Wait("the node", func(ctx context.Context) bool { return nodeState(ctx, c, c.Server) == "ready" })
+	checkRecords()
+	if minor >= 2 {
+		cli("sandbox exec -u root "+cli("sandbox create --volume stored:/data --network stored")+" -- cat /data/file", text)
+		cli("vm stop stored")
+		cli("vm start stored")
+		talk(t, c.Client(), "stored", "", "start 2") // the guest counts its starts on its disk
+	}
+	joiner := c.Lab.Machine("joiner")
+	joiner.Use(harness.Binary(t))
+	mustRun(t, joiner, "join", c.Server.Addr.String(), "--no-start", "--node-name", joiner.Name, "--token", token)
+	if minor >= 3 {
+		c.Server.Signal(os.Interrupt)
+		cli("backup verify "+backup, "can be restored")
+		cli("restore --replace --advertise "+c.Server.Addr.String()+":3003 "+backup, "restored")
+		checkRecords()
+	}
+}
