@@ -19,13 +19,14 @@ SENTRY  := internal/engine/gvisor/sentry/bin/cloister-sentry-$(GOARCH).gz
 LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMIT)
 SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,GOPROXY,GOFLAGS,HOME,CGO_ENABLED,TEST_SEED")
 RUNNER  := $(SUDO) go run ./test/runner -started $(shell date +%s) $(if $(SLOTS),-slots $(SLOTS))
+NPM_STAMP := node_modules/.package-lock.json
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m
 
-.PHONY: help up down check test test-slow test-full test-setup build guest sentry console package package-machine gen lint unit race hosts e2e servers kernels load load-cluster load-peers load-turns fuzz chaos cover clean install-deps
+.PHONY: help up down check test test-integration test-slow test-full quick-setup test-setup suites build guest sentry console package fmt fmt-check gen lint unit race load load-cluster load-peers load-turns fuzz chaos clean
 
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 up: ## install missing packages, build, start the daemon, and run a command in a sandbox
 	@SUDO='$(SUDO)' GO_BUILD='$(GO) build' packaging/up $(UP_FLAGS)
@@ -33,22 +34,24 @@ up: ## install missing packages, build, start the daemon, and run a command in a
 down: ## stop what `make up` started; DOWN_FLAGS=--purge also deletes sandboxes and data
 	@$(SUDO) bin/cloister down $(DOWN_FLAGS)
 
-check: $(TOOLS)/golangci-lint ## run unit tests and lint for the packages that differ from BASE, and their importers
-	@$(MAKE) -s guest sentry
+check: ## run fmt-check and lint, then the unit tests of the packages that differ from BASE and of their importers
+	@$(MAKE) --no-print-directory fmt-check lint guest sentry
 	@SUDO='$(SUDO)' test/script/check $(BASE)
 
-test: test-setup ## run the unit, multi-host, SDK, console and chaos tests, or only the named SUITES
-	@$(RUNNER) $(if $(SUITES),run $(SUITES),test)
-
+test: $(if $(TESTS),test-setup,quick-setup) ## run the quick unit tests and the smoke tests, or the named TESTS of any tier
+test-integration: test-setup ## run the other unit tests and the multi-host, SDK, console and chaos tests
 test-slow: test-setup ## run the slow suites whose inputs changed since they last passed on this host
-	@$(RUNNER) due
+test-full: test-setup ## run all tiers, including the tests that boot emulated VMs, with random seeds
 
-test-full: test-setup ## run all suites, including those that boot emulated VMs, with random seeds
-	@$(RUNNER) full
+test test-integration test-slow test-full:
+	@$(RUNNER) $(if $(TESTS),run $(TESTS),$@ $(SUITES))
 
-test-setup:
+suites: ## list the suites; SUITES='sdk vms' limits a test target to those
+	@go run ./test/runner suites
+
+quick-setup test-setup:
 	@echo "Installing missing packages and building"; $(SUDO) true
-	@$(SUDO) test/script/install-deps test & $(MAKE) -s build; built=$$?; wait $$! && exit $$built
+	@$(SUDO) test/script/install-deps $(@:-setup=) & $(MAKE) -s build; built=$$?; wait $$! && exit $$built
 
 build: guest sentry console ## build the static binary bin/cloister for this host or for GOARCH
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
@@ -81,24 +84,26 @@ image: ## build the container image IMAGE for ARCHS, as the OCI archive bin/cloi
 chart-tools kubernetes-tools:
 	@$(SUDO) test/script/install-tools $(@:-tools=)
 
-gen: $(TOOLS)/buf ## regenerate internal/rpc/gen from proto/
-	PATH=$(TOOLS):$$PATH buf generate
-	PATH=$(TOOLS):$$PATH buf lint
+fmt: $(TOOLS)/gofumpt $(TOOLS)/gci ## correct what fmt-check finds
+	@SUDO='$(SUDO)' test/script/fmt write
 
-lint: $(TOOLS)/golangci-lint gen-check ## run the linters and check that generated code is current
+fmt-check: $(TOOLS)/gofumpt $(TOOLS)/gci ## check the formatting, go.mod, and the shell, JavaScript and Python files
+	@SUDO='$(SUDO)' test/script/fmt check
+
+gen: $(TOOLS)/buf web/tools/$(NPM_STAMP) ## regenerate the RPC code, the references, openapi.json and the console's types
+	test/script/generate write
+
+lint: $(TOOLS)/apidiff $(TOOLS)/buf $(TOOLS)/golangci-lint console-packages web/tools/$(NPM_STAMP) ## check types, compatibility with the last release and generated files, and run the linters
+	$(TOOLS)/buf lint
+	web/node_modules/.bin/tsc --noEmit --project web
+	test/script/sources python-source test/script/python-tool mypy --config-file tools/lint/mypy.ini
+	test/script/compat
+	SUDO='$(SUDO)' test/script/generate check
 	$(TOOLS)/golangci-lint run --allow-parallel-runners ./...
-	@$(MAKE) --no-print-directory console-check
-	shellcheck internal/cli/bench/work.sh test/harness/*.sh test/kubernetes/testdata/*.sh test/script/* .ci/run web/build packaging/build packaging/up packaging/deb/p* packaging/rpm/*
 
-.PHONY: console-check
-console-check: console
-	npm --prefix web run check
-	npm --prefix web/tools ci --no-audit --no-fund --silent && npm --prefix web run types
-	@git diff --exit-code -- web/src/api || { echo "the console's types are out of date: commit what 'npm --prefix web run types' wrote"; exit 1; }
-
-.PHONY: gen-check
-gen-check: gen
-	@git diff --exit-code -- internal/rpc/gen || { echo "internal/rpc/gen is out of date: commit what 'make gen' wrote"; exit 1; }
+.PHONY: console-packages
+console-packages:
+	@web/build --install-only
 
 unit: guest ## run the unit tests (those that need root are skipped without it)
 	go test ./client ./cmd/... ./internal/...
@@ -106,12 +111,9 @@ unit: guest ## run the unit tests (those that need root are skipped without it)
 race: guest ## run the unit tests under the race detector
 	CGO_ENABLED=1 go test -race $$(go list ./client ./internal/... | grep -v /engine/gvisor)
 
-.PHONY: kernels vms vms-random servers networks package-machine
-hosts kernels vms servers networks package-machine: test-setup
-	@$(RUNNER) run $@
-
+.PHONY: e2e vms-random
 e2e: test-setup
-	@$(RUNNER) run sdk
+	@$(RUNNER) test-integration sdk
 
 vms-random: ## run random VM operations for TIME and check them against a model; SEED repeats a run (root)
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -timeout 24h -run TestRandom ./internal/node/vmm -random.for $(or $(TIME),10m) -random.seed $(or $(SEED),0)
@@ -145,8 +147,12 @@ clean: ## delete build outputs
 $(TOOLS)/buf: tools/go.mod
 	cd tools && GOBIN=$(TOOLS) $(GO) install tool && touch $@
 
-$(TOOLS)/golangci-lint: tools/lint/go.mod
-	cd tools/lint && GOBIN=$(TOOLS) $(GO) install tool && touch $@
+# Each is built alone, so that fmt-check does not wait for the linters.
+$(addprefix $(TOOLS)/,apidiff gci gofumpt golangci-lint): tools/lint/go.mod
+	cd tools/lint && GOBIN=$(TOOLS) $(GO) install $$(grep '/$(@F)$$' go.mod) && touch $@
+
+web/tools/$(NPM_STAMP): web/tools/package-lock.json
+	npm --prefix web/tools ci --no-audit --no-fund --silent
 
 $(TOOLS)/nfpm: tools/package/go.mod
 	cd tools/package && GOBIN=$(TOOLS) GOARCH= $(GO) install tool && touch $@

@@ -92,7 +92,7 @@ func TestPlanReplacesAServer(t *testing.T) {
 	}
 }
 
-// The plan that `make test` runs covers every kind of fault on every role.
+// The plan that `make test-integration` runs covers every kind of fault on every role.
 func TestPlanOfCI(t *testing.T) {
 	const seed = 5
 	role := func(name string) string { return strings.TrimRight(name, "0123456789") }

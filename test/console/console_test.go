@@ -40,7 +40,7 @@ func TestConsole(t *testing.T) {
 		program = browser
 	}
 	if _, err := os.Stat(program); err != nil {
-		t.Fatalf("%v: `make test` installs it", err)
+		t.Fatalf("%v: `make test-integration` installs it", err)
 	}
 	harness.InstallPackages(t, here)
 	harness.InstallPackages(t, provider())

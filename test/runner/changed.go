@@ -17,8 +17,7 @@ type goPackage struct {
 	Imports, TestImports, XTestImports []string
 }
 
-// printChanged prints the packages that `make check` covers, one per line. The first word of a line is "test" for a package
-// of the unit suite and "lint" for any other.
+// printChanged prints the packages of the unit suite that `make check` tests, one per line.
 func printChanged(ctx context.Context, out io.Writer, args []string) error {
 	rev := ""
 	if len(args) > 0 {
@@ -29,11 +28,10 @@ func printChanged(ctx context.Context, out io.Writer, args []string) error {
 		return err
 	}
 	for _, dir := range dirs {
-		action := "lint"
-		if slices.ContainsFunc(defaultSuites(), func(s suite) bool { return s.batch && s.compiles(testFunc{pkg: dir}) }) {
-			action = "test"
+		if !slices.ContainsFunc(unitParts(), func(p part) bool { return p.match(testFunc{pkg: dir}) > 0 }) {
+			continue
 		}
-		if _, err := fmt.Fprintln(out, action, "./"+dir); err != nil {
+		if _, err := fmt.Fprintln(out, "./"+dir); err != nil {
 			return err
 		}
 	}
@@ -81,7 +79,7 @@ func affected(packages []goPackage, files []string) []string {
 	}
 	rebuilt, retested := map[string]bool{}, map[string]bool{}
 	for _, file := range files {
-		if file == "go.mod" || file == "go.sum" || file == ".golangci.yml" {
+		if file == "go.mod" || file == "go.sum" {
 			retested = known
 			break
 		}

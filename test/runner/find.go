@@ -19,6 +19,8 @@ import (
 type testFunc struct {
 	// pkg is the package's directory, relative to the module root.
 	pkg, name string
+	// file is the base name of the source file.
+	file string
 	// constraint is the file's //go:build line, or nil.
 	constraint constraint.Expr
 	// usesHost is set if a test file of the package runs programs or checks for root. Go's test cache does not see such inputs.
@@ -99,12 +101,12 @@ func parseTests(path, pkg string, source []byte) ([]testFunc, error) {
 	var tests []testFunc
 	for _, decl := range file.Decls {
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Name.Name != "TestMain" && testName.MatchString(f.Name.Name) {
-			tests = append(tests, testFunc{pkg: pkg, name: f.Name.Name, constraint: expr})
+			tests = append(tests, testFunc{pkg: pkg, name: f.Name.Name, file: filepath.Base(path), constraint: expr})
 		}
 	}
 	for _, example := range doc.Examples(file) {
 		if example.Output != "" || example.EmptyOutput {
-			tests = append(tests, testFunc{pkg: pkg, name: "Example" + example.Name, constraint: expr})
+			tests = append(tests, testFunc{pkg: pkg, name: "Example" + example.Name, file: filepath.Base(path), constraint: expr})
 		}
 	}
 	return tests, nil

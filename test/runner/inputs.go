@@ -16,7 +16,7 @@ import (
 )
 
 // inputHashes returns a hash of each slow suite's input files, by suite name. Outside a git checkout it returns none.
-func inputHashes(ctx context.Context, root string, all []suite) (map[string]string, error) {
+func inputHashes(ctx context.Context, root string, all []part) (map[string]string, error) {
 	hashes := map[string]string{}
 	if _, err := os.Stat(filepath.Join(root, ".git")); errors.Is(err, fs.ErrNotExist) {
 		return hashes, nil
@@ -30,18 +30,18 @@ func inputHashes(ctx context.Context, root string, all []suite) (map[string]stri
 			return nil, err
 		}
 		sum := sha256.New()
-		_, _ = fmt.Fprintln(sum, s.packages, s.tests, s.tag)
+		_, _ = fmt.Fprintln(sum, s.paths, s.tests, s.tag)
 		for _, name := range files {
 			content, err := os.ReadFile(filepath.Join(root, name)) //nolint:gosec // a file of the repository
 			if errors.Is(err, fs.ErrNotExist) {
 				continue // deleted, and not yet committed
 			}
 			if err != nil {
-				return nil, fmt.Errorf("hash the inputs of suite %s: %w", s.name, err)
+				return nil, fmt.Errorf("hash the inputs of suite %s: %w", s.suite, err)
 			}
 			_, _ = fmt.Fprintf(sum, "%q %x\n", name, sha256.Sum256(content))
 		}
-		hashes[s.name] = hex.EncodeToString(sum.Sum(nil))
+		hashes[s.suite] = hex.EncodeToString(sum.Sum(nil))
 	}
 	return hashes, nil
 }
@@ -79,19 +79,19 @@ type passRecords struct {
 }
 
 // due reports whether the suite has not passed with its current inputs.
-func (p passRecords) due(s suite) bool {
-	last, err := os.ReadFile(filepath.Join(p.dir, s.name))
-	return err != nil || p.hashes[s.name] == "" || string(last) != p.hashes[s.name]
+func (p passRecords) due(s part) bool {
+	last, err := os.ReadFile(filepath.Join(p.dir, s.suite))
+	return err != nil || p.hashes[s.suite] == "" || string(last) != p.hashes[s.suite]
 }
 
 // record stores the result of a slow suite. A failure deletes the record, so that the suite stays due.
-func (p passRecords) record(s suite, passed bool) error {
-	path := filepath.Join(p.dir, s.name)
+func (p passRecords) record(s part, passed bool) error {
+	path := filepath.Join(p.dir, s.suite)
 	if !passed {
 		return os.RemoveAll(path)
 	}
 	if err := os.MkdirAll(p.dir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(p.hashes[s.name]), 0o600)
+	return os.WriteFile(path, []byte(p.hashes[s.suite]), 0o600)
 }

@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// job is one process: a single test, or all tests of a batch suite.
+// job is one process: a single test, or all tests of a batch part.
 type job struct {
-	suite suite
+	part  part
 	tests []testFunc
 	// command returns the process's command line. It compiles the test binary if necessary.
 	command func() ([]string, error)
@@ -57,13 +57,12 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 	for _, s := range r.selected {
 		tests := slices.DeleteFunc(slices.Clone(r.tests), func(t testFunc) bool { return !s.runs(r.all, t) })
 		if s.batch {
-			jobs = append(jobs, batchJobs(s, tests, r.namedElsewhere(s), r.name != "full")...)
+			jobs = append(jobs, batchJobs(s, tests, r.namedElsewhere(s, tests), r.name != tierFull.target())...)
 			continue
 		}
-		slices.SortStableFunc(tests, func(a, b testFunc) int { return s.priority(b) - s.priority(a) })
 		for _, t := range tests {
 			binary := built.of(ctx, t.pkg, s.tag)
-			jobs = append(jobs, job{suite: s, tests: []testFunc{t}, dir: t.pkg, command: func() ([]string, error) {
+			jobs = append(jobs, job{part: s, tests: []testFunc{t}, dir: t.pkg, command: func() ([]string, error) {
 				path, err := binary()
 				return []string{
 					strings.TrimSpace(test2json), "-t", "-p", module + t.pkg, path,
@@ -73,26 +72,39 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 		}
 	}
 	for i, j := range jobs {
-		if j.suite.tier == tierDefault && r.name != "full" {
+		if j.part.tier < tierSlow && r.name != tierFull.target() {
 			jobs[i].slack = timerSlack
 		}
 	}
+	slices.SortStableFunc(jobs, func(a, b job) int { return b.priority() - a.priority() })
 	return jobs, nil
 }
 
-// namedElsewhere returns the tests that a suite compiles but leaves to other suites.
-func (r *run) namedElsewhere(s suite) (names []string) {
+// priority orders the jobs. Heavy and long ones start first, so that short ones fill the end of a run. Those that run alone start last.
+func (j job) priority() int {
+	switch name := j.tests[0].name; {
+	case slices.Contains(j.part.alone, name):
+		return -1
+	case slices.Contains(j.part.first, name):
+		return j.part.weight + 1
+	default:
+		return j.part.weight
+	}
+}
+
+// namedElsewhere returns the tests that are in the packages of a part's own tests, but belong to other parts.
+func (r *run) namedElsewhere(s part, own []testFunc) (names []string) {
 	for _, t := range r.tests {
-		if s.compiles(t) && !s.runs(r.all, t) {
+		if s.match(t) > 0 && !s.runs(r.all, t) && slices.ContainsFunc(own, func(o testFunc) bool { return o.pkg == t.pkg }) {
 			names = append(names, t.name)
 		}
 	}
 	return names
 }
 
-// batchJobs returns the `go test` commands of a batch suite: first for the packages that always run, then for those whose results may
+// batchJobs returns the `go test` commands of a batch part: first for the packages that always run, then for those whose results may
 // come from Go's test cache. The former keep their binaries below bin/tests, because Go does not cache a link. `make lint` runs vet.
-func batchJobs(s suite, tests []testFunc, skip []string, useCache bool) []job {
+func batchJobs(s part, tests []testFunc, skip []string, useCache bool) []job {
 	var jobs []job
 	add := func(tests []testFunc, flags ...string) {
 		args := append([]string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String(), "-skip=^(" + strings.Join(skip, "|") + ")$"}, flags...)
@@ -101,7 +113,7 @@ func batchJobs(s suite, tests []testFunc, skip []string, useCache bool) []job {
 				args = append(args, "./"+t.pkg)
 			}
 		}
-		jobs = append(jobs, job{suite: s, tests: tests, command: func() ([]string, error) { return args, nil }})
+		jobs = append(jobs, job{part: s, tests: tests, command: func() ([]string, error) { return args, nil }})
 	}
 	var always, cached []testFunc
 	for _, t := range tests {
@@ -112,7 +124,7 @@ func batchJobs(s suite, tests []testFunc, skip []string, useCache bool) []job {
 		}
 	}
 	for i, group := range byDistinctNames(always) {
-		add(group, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%d/", s.name, i))
+		add(group, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%s-%d/", s.suite, s.tier.target(), i))
 	}
 	if len(cached) > 0 {
 		add(cached)
@@ -168,8 +180,8 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 		}
 	}
 	o.end, o.events = time.Now(), events.Bytes()
-	o.results = parseResults(j.suite.name, j.tests, o.events, err)
-	if !j.suite.batch {
+	o.results = parseResults(j.part.suite, j.tests, o.events, err)
+	if !j.part.batch {
 		o.results[0].cpu = o.cpu
 	}
 	return o

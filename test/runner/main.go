@@ -1,11 +1,13 @@
 // Command runner runs the test suites. The Makefile calls it from the module root; CONTRIBUTING.md describes the targets.
 //
-//	runner test          the default suites
-//	runner due           the slow suites whose inputs changed since they last passed on this host
-//	runner full          all suites, with random seeds
-//	runner run SUITE...  the named suites
-//	runner list          every test function with its suite
-//	runner changed [REV] the packages that differ from REV, and their importers
+//	runner test [SUITE...]              the quick tier
+//	runner test-integration [SUITE...]  the integration tier
+//	runner test-slow [SUITE...]         the slow tier; by default, the suites whose inputs changed since they last passed on this host
+//	runner test-full [SUITE...]         all tiers, with random seeds
+//	runner run TEST...                  the named test functions
+//	runner suites                       the suites and their sizes
+//	runner list                         every test function with its suite and tier
+//	runner changed [REV]                the packages that differ from REV, and their importers
 //
 // Each test that starts daemons runs in its own process. A panic or a timeout therefore fails only that test, and tests of
 // different packages share the CPUs. The `go test -json` events of a run are stored in bin/test-results.
@@ -21,10 +23,11 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"syscall"
 	"time"
 )
+
+const commands = "test, test-integration, test-slow, test-full, run, suites, list or changed"
 
 // defaultSlots returns more slots than CPUs, because a daemon test spends about half of its time waiting. With two slots per CPU, two
 // CPU-bound suites of weight 2 could run together on two CPUs, and starve the tests beside them.
@@ -57,63 +60,34 @@ func main() {
 
 func dispatch(ctx context.Context, out io.Writer, opts options, args []string) error {
 	if len(args) == 0 {
-		return errors.New("missing command: want test, due, full, run, list or changed")
+		return errors.New("missing command: want " + commands)
 	}
 	if args[0] == "changed" {
 		return printChanged(ctx, out, args[1:])
 	}
-	all := suites()
+	all := allParts()
 	tests, err := findTests(".")
 	if err != nil {
 		return err
 	}
-	if args[0] == "list" {
+	switch args[0] {
+	case "list":
 		return printTests(out, all, tests)
+	case "suites":
+		return printSuites(out, all, tests)
 	}
 	hashes, err := inputHashes(ctx, ".", all)
 	if err != nil {
 		return err
 	}
-	passed := passRecords{dir: opts.passDir, hashes: hashes}
-	selected, err := selectSuites(all, args[0], args[1:], passed.due)
+	r := &run{options: opts, name: args[0], out: out, all: all, tests: tests, passed: passRecords{dir: opts.passDir, hashes: hashes}}
+	if r.name == "run" {
+		r.selected, r.tests, err = selectTests(all, tests, args[1:])
+	} else {
+		r.selected, err = selectParts(all, r.name, args[1:], r.passed.due)
+	}
 	if err != nil {
 		return err
 	}
-	r := &run{options: opts, name: args[0], out: out, all: all, selected: selected, tests: tests, passed: passed}
 	return r.execute(ctx)
-}
-
-// selectSuites returns the suites that a command runs.
-func selectSuites(all []suite, command string, names []string, due func(suite) bool) ([]suite, error) {
-	var keep func(suite) bool
-	switch command {
-	case "test":
-		keep = func(s suite) bool { return s.tier == tierDefault }
-	case "due":
-		keep = func(s suite) bool { return s.tier == tierSlow && due(s) }
-	case "full":
-		keep = func(suite) bool { return true }
-	case "run":
-		if len(names) == 0 {
-			return nil, fmt.Errorf("missing suite name: want one or more of %s", suiteNames(all))
-		}
-		for _, name := range names {
-			if !slices.ContainsFunc(all, func(s suite) bool { return s.name == name }) {
-				return nil, fmt.Errorf("unknown suite %q: want one of %s", name, suiteNames(all))
-			}
-		}
-		keep = func(s suite) bool { return slices.Contains(names, s.name) }
-	default:
-		return nil, fmt.Errorf("unknown command %q: want test, due, full, run, list or changed", command)
-	}
-	return slices.DeleteFunc(slices.Clone(all), func(s suite) bool { return !keep(s) }), nil
-}
-
-func printTests(out io.Writer, all []suite, tests []testFunc) error {
-	for _, t := range tests {
-		if _, err := fmt.Fprintln(out, t.pkg, t.name, suiteNames(suitesOf(all, t))); err != nil {
-			return err
-		}
-	}
-	return nil
 }

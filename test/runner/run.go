@@ -22,7 +22,7 @@ type run struct {
 	// name is the runner's command. It names the events file.
 	name          string
 	out           io.Writer
-	all, selected []suite
+	all, selected []part
 	tests         []testFunc
 	passed        passRecords
 
@@ -39,7 +39,7 @@ func (r *run) execute(ctx context.Context) error {
 		_, err := fmt.Fprintln(r.out, "No slow suite is due: each has passed on this host with its current inputs.")
 		return err
 	}
-	_, _ = fmt.Fprintf(r.out, "Running suites: %s\n", suiteNames(r.selected))
+	_, _ = fmt.Fprintf(r.out, "Running suites: %s\n", strings.Join(suiteNames(r.selected), ", "))
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
@@ -60,8 +60,8 @@ func (r *run) execute(ctx context.Context) error {
 		return err
 	}
 	for _, s := range r.selected {
-		if s.tier == tierSlow {
-			err = errors.Join(err, r.passed.record(s, r.totals(s).failed == 0))
+		if s.tier == tierSlow && r.name != "run" { // single tests say nothing about the rest
+			err = errors.Join(err, r.passed.record(s, r.totals(s.suite).failed == 0))
 		}
 	}
 	if !r.summarize(path) {
@@ -76,7 +76,7 @@ func (r *run) prepare(ctx context.Context) error {
 		if len(s.prepare) == 0 {
 			continue
 		}
-		_, _ = fmt.Fprintf(r.out, "Preparing suite %s: make %s\n", s.name, strings.Join(s.prepare, " "))
+		_, _ = fmt.Fprintf(r.out, "Preparing suite %s: make %s\n", s.suite, strings.Join(s.prepare, " "))
 		for _, args := range [][]string{s.prepare, {"build"}} {
 			if _, err := output(ctx, ".", "make", args...); err != nil {
 				return err
@@ -94,14 +94,14 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 	}
 	defer func() { _ = os.RemoveAll(programs) }() // the system deletes what remains
 	env := []string{"REQUIRE_HOSTS=1", "CGO_ENABLED=0", "TEST_PROGRAMS=" + programs}
-	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != "full" { //nolint:forbidigo // a setting of the tests
+	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != tierFull.target() { //nolint:forbidigo // a setting of the tests
 		env = append(env, "TEST_SEED="+fixedSeed)
 	}
 	var running sync.WaitGroup
 	free := newSlots(r.slots, cpuIdle())
 	for _, j := range jobs {
-		weight := min(cmp.Or(j.suite.weight, 1), r.slots)
-		if slices.Contains(j.suite.alone, j.tests[0].name) {
+		weight := min(cmp.Or(j.part.weight, 1), r.slots)
+		if slices.Contains(j.part.alone, j.tests[0].name) {
 			running.Wait()
 			weight = r.slots
 		}
@@ -121,13 +121,13 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 func (r *run) report(j job, o outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.outcomes[j.suite.name] = append(r.outcomes[j.suite.name], o)
+	r.outcomes[j.part.suite] = append(r.outcomes[j.part.suite], o)
 	if _, err := r.events.Write(o.events); err != nil {
 		_, _ = fmt.Fprintf(r.out, "Cannot store the test events: %v\n", err)
 	}
 	status, title := "ok", o.results[0].title()
-	if j.suite.batch {
-		title = fmt.Sprintf("%d %s tests", len(j.tests), j.suite.name)
+	if j.part.batch {
+		title = fmt.Sprintf("%d %s tests", len(j.tests), j.part.suite)
 	}
 	for _, failure := range slices.DeleteFunc(slices.Clone(o.results), func(res *result) bool { return res.passed }) {
 		status = "FAIL"

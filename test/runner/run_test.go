@@ -12,7 +12,7 @@ import (
 )
 
 // execute runs a command of the runner in the current directory and returns its output.
-func execute(t *testing.T, all []suite, passDir, command string) (string, error) {
+func execute(t *testing.T, all []part, passDir, command string) (string, error) {
 	t.Helper()
 	tests, err := findTests(".")
 	if err != nil {
@@ -23,7 +23,7 @@ func execute(t *testing.T, all []suite, passDir, command string) (string, error)
 		t.Fatal(err)
 	}
 	passed := passRecords{dir: passDir, hashes: hashes}
-	selected, err := selectSuites(all, command, nil, passed.due)
+	selected, err := selectParts(all, command, nil, passed.due)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,10 +54,10 @@ func TestRetries(t *testing.T) { t.Attr("retry", "second boot") }
 func TestSeed(t *testing.T) { if os.Getenv("TEST_SEED") == "" { t.Error("no seed") } }
 func TestSlow(t *testing.T) { t.Error("ran") }`,
 	}))
-	all := []suite{
-		{name: "unit", packages: []string{"unit/..."}, batch: true, timeout: time.Minute},
-		{name: "hosts", packages: []string{"hosts/..."}, timeout: 3 * time.Second},
-		{name: "heavy", tier: tierFull, packages: []string{"hosts", "unit/a"}, tests: []string{"TestSlow"}},
+	all := []part{
+		{suite: "unit", paths: []string{"unit/..."}, batch: true, timeout: time.Minute},
+		{suite: "hosts", paths: []string{"hosts/..."}, timeout: 3 * time.Second},
+		{suite: "heavy", tier: tierFull, paths: []string{"hosts", "unit/a"}, tests: []string{"TestSlow"}},
 	}
 	t.Setenv("TEST_SEED", "")
 	if err := os.Unsetenv("TEST_SEED"); err != nil {
@@ -72,7 +72,7 @@ func TestSlow(t *testing.T) { t.Error("ran") }`,
 		"unit/a TestFails: failed\n      a_test.go:3: wrong answer", "unit/a TestSkips: TestSkips/inner was skipped",
 		"unit/broken: tests without a result: 1", "missingInUnit", "hosts/broken: tests without a result: 1", "missingInHosts",
 		"hosts TestPanics: failed", "panic: crashed", "hosts TestHangs: ", "panic: test timed out", "  hosts: failed",
-		"Retries: 1\n  hosts TestRetries: second boot", "only in `make test-full`: heavy", "\n4 passed, 7 failed\n",
+		"Retries: 1\n  hosts TestRetries: second boot", "Left to `make test-full`: heavy", "\n4 passed, 7 failed\n",
 	} {
 		if !strings.Contains(summary, want) {
 			t.Errorf("the summary lacks %q", want)
@@ -93,7 +93,7 @@ func TestSlowSuiteRunsWhenItsInputsChange(t *testing.T) {
 import ("os"; "testing")
 func TestSlow(t *testing.T) { if _, err := os.Stat("../input/bad"); err == nil { t.Fail() } }`,
 	}))
-	all := []suite{{name: "slow", tier: tierSlow, packages: []string{"slow"}, inputs: []string{"input"}, timeout: time.Minute}}
+	all := []part{{suite: "slow", tier: tierSlow, paths: []string{"slow"}, inputs: []string{"input"}, timeout: time.Minute}}
 	passDir := t.TempDir()
 	for _, step := range []struct{ name, write, want string }{
 		{"new host", "", "1 passed, 0 failed"},
@@ -106,7 +106,7 @@ func TestSlow(t *testing.T) { if _, err := os.Stat("../input/bad"); err == nil {
 		if step.write != "" {
 			writeFiles(t, ".", map[string]string{step.write: "2"})
 		}
-		if out, _ := execute(t, all, passDir, "due"); !strings.Contains(out, step.want) {
+		if out, _ := execute(t, all, passDir, "test-slow"); !strings.Contains(out, step.want) {
 			t.Errorf("%s: want %q in the output:\n%s", step.name, step.want, out)
 		}
 	}
@@ -118,19 +118,19 @@ func TestOnlyHermeticPackagesAreCached(t *testing.T) {
 		"root/a/a_test.go": "package a\nimport (\"os\"; \"testing\")\nfunc TestRoot(t *testing.T) { os.Getuid() }",
 		"exec/a/a_test.go": "package a\nimport (_ \"os/exec\"; \"testing\")\nfunc TestExec(t *testing.T) {}",
 	}))
-	all := []suite{{name: "unit", packages: []string{"pure", "root/a", "exec/a"}, batch: true, timeout: time.Minute}}
+	all := []part{{suite: "unit", paths: []string{"pure", "root/a", "exec/a"}, batch: true, timeout: time.Minute}}
 	var linked os.FileInfo
-	for _, step := range []struct{ command, cached string }{{"test", `\d`}, {"test", "1"}, {"full", "0"}} {
+	for _, step := range []struct{ command, cached string }{{"test", `\d`}, {"test", "1"}, {"test-full", "0"}} {
 		if out, err := execute(t, all, t.TempDir(), step.command); err != nil || !regexp.MustCompile(`\nunit +3 +0 +`+step.cached+` `).MatchString(out) {
 			t.Errorf("%s: %v; want %s cached results:\n%s", step.command, err, step.cached, out)
 		}
 		if linked == nil {
-			if err := os.Link("bin/tests/unit-0/a.test", "bin/first"); err != nil { // so that no later file gets its inode
+			if err := os.Link("bin/tests/unit-test-0/a.test", "bin/first"); err != nil { // so that no later file gets its inode
 				t.Fatal(err)
 			}
 			linked, _ = os.Stat("bin/first")
 		}
-		if now, err := os.Stat("bin/tests/unit-0/a.test"); err != nil || !os.SameFile(now, linked) {
+		if now, err := os.Stat("bin/tests/unit-test-0/a.test"); err != nil || !os.SameFile(now, linked) {
 			t.Errorf("%s linked an unchanged test binary again: %v", step.command, err)
 		}
 	}
@@ -144,7 +144,7 @@ func TestMany(t *testing.T) {
 	t.Run("bad", func(t *testing.T) { t.Error("wrong answer") })
 	for range 5 { t.Run("good", func(t *testing.T) { t.Log("right answer") }) }
 }`}))
-	out, _ := execute(t, []suite{{name: "a", packages: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test")
+	out, _ := execute(t, []part{{suite: "a", paths: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test")
 	_, summary, _ := strings.Cut(out, "Failures: 1")
 	if strings.Contains(out, "right answer") || !strings.Contains(out, "setup") || !strings.Contains(summary, "wrong answer") {
 		t.Errorf("want only the output of the test and of its failed subtest:\n%s", out)
@@ -166,8 +166,8 @@ func TestOnlyDefaultSuitesHaveSlack(t *testing.T) {
 		command string
 		tier    tier
 		want    time.Duration
-	}{{"test", tierDefault, timerSlack}, {"due", tierSlow, 0}, {"full", tierDefault, 0}} {
-		all := []suite{{name: "a", tier: tt.tier, packages: []string{"a"}}}
+	}{{"test", tierQuick, timerSlack}, {"test-integration", tierIntegration, timerSlack}, {"test-slow", tierSlow, 0}, {"test-full", tierQuick, 0}} {
+		all := []part{{suite: "a", tier: tt.tier, paths: []string{"a"}}}
 		r := &run{name: tt.command, all: all, selected: all, tests: []testFunc{{pkg: "a", name: "TestA"}}}
 		if jobs, err := r.jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].slack != tt.want {
 			t.Errorf("%+v: jobs %+v, %v", tt, jobs, err)
@@ -185,7 +185,7 @@ func TestEnv(t *testing.T) {
 	t.Setenv("CLOISTER_DATA_DIR", "/srv/cloister")
 	t.Setenv("E2B_API_URL", "https://cloister.example.org")
 	t.Setenv("CLOISTER_STORAGE", "image")
-	if out, err := execute(t, []suite{{name: "a", packages: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test"); err != nil {
+	if out, err := execute(t, []part{{suite: "a", paths: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }

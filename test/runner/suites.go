@@ -2,256 +2,232 @@ package main
 
 import (
 	"runtime"
-	"slices"
-	"strings"
 	"time"
 )
 
-// tier says which make targets run a suite.
-type tier int
-
 const (
-	// tierDefault runs in `make test`.
-	tierDefault tier = iota
-	// tierSlow runs in `make test-slow` when its inputs have changed.
-	tierSlow
-	// tierFull runs only in `make test-full`, which also runs the other tiers.
-	tierFull
+	// oneCPU is the weight of a test that keeps a CPU busy, as an emulated VM does.
+	oneCPU  = 2
+	twoCPUs = 2 * oneCPU
+
+	// emulated is the build tag of most tests that boot a distribution.
+	emulated = "emulated"
+	// hostTimeout limits an ordinary test of real daemons.
+	hostTimeout = 10 * time.Minute
 )
 
-// suite is a named set of tests.
-type suite struct {
-	name string
-	tier tier
-	// packages are directories. A trailing "/..." includes subdirectories.
-	packages []string
-	// tag is the build tag that the tests need, if any.
-	tag string
-	// tests limits the suite to these functions. Without it, the suite has each test of its packages that no other suite names.
-	tests []string
-	// first are long tests that would otherwise start last and delay the end of the run.
-	first []string
-	// alone are tests that start dozens of sandboxes at once, or that need timely elections. They take all slots.
-	alone []string
-	// nested is a build tag of tests that the suite's own tests compile and run inside a VM.
-	nested string
-	// batch runs all packages with one `go test` command instead of one process per test.
-	batch bool
-	// weight is the number of slots that one process takes. The default is 1.
-	weight  int
-	timeout time.Duration
-	// prepare is a make command line that runs before any test starts.
-	prepare []string
-	// inputs are the paths whose change makes a slow suite due.
-	inputs []string
-}
-
-// emulationWeight is the weight of a test that keeps one CPU busy with an emulated VM.
-const emulationWeight = 2
-
-// suites returns all suites in the order in which they start. Long tests come first, so that short ones fill the end of a run.
 func suites() []suite {
-	return slices.Concat(defaultSuites(), slowSuites(), productionSuites(), classSuites(), fullSuites(), limitSuites(), templateSuites())
+	return []suite{
+		{"unit", "single packages, and the simulated cluster", unitParts()},
+		{"engines", "gVisor and QEMU, also on cgroup v2 and with KVM", engineParts()},
+		{"console", "the web console in a browser, and single sign-on", consoleParts()},
+		{"sdk", "E2B's SDKs and CLI, MCP, and the built-in templates", sdkParts()},
+		{"cluster", "joins, drains, failover, certificates and chaos", clusterParts()},
+		{"sandboxes", "lifecycle, builds, limits and the feature matrix", sandboxParts()},
+		{"vms", "VMs, their images and workshops", vmParts()},
+		{"networks", "sandbox networks and outbound rules", networkParts()},
+		{"storage", "volumes, the storage image, buckets and backups", storageParts()},
+		{"install", "packages, systemd, the SSH installer and the operation guides", installParts()},
+		{"kubernetes", "the Helm chart and the Kubernetes guide", kubernetesParts()},
+		{"upgrade", "data, hosts and clients of the releases; rollouts", upgradeParts()},
+	}
 }
 
-func defaultSuites() []suite {
-	return []suite{
-		{name: "unit", packages: []string{"client", "cmd/...", "docs", "internal/...", "packaging/...", "test/harness", "test/runner", "test/sim"}, batch: true, weight: 2, timeout: 15 * time.Minute},
-		{name: "console", packages: []string{"test/console"}, weight: 2, timeout: 15 * time.Minute},
-		{name: "sdk", packages: []string{"test/e2e", "test/oidc"}, weight: 2, timeout: 15 * time.Minute},
-		{name: "chaos", packages: []string{"test/chaos"}, timeout: 10 * time.Minute},
+// hosts returns patterns for the files of test/hosts that have one of the prefixes.
+func hosts(prefixes ...string) (patterns []string) {
+	for _, prefix := range prefixes {
+		patterns = append(patterns, "test/hosts/"+prefix+"*")
+	}
+	return patterns
+}
+
+// packages returns a part that runs the tests of whole packages.
+func packages(t tier, paths ...string) part {
+	return part{tier: t, paths: paths, batch: true, weight: oneCPU, timeout: 15 * time.Minute}
+}
+
+// smoke returns a part of `make test` that runs the real product.
+func smoke(dir string, tests ...string) part {
+	return part{tier: tierQuick, paths: []string{dir}, tests: tests, timeout: hostTimeout}
+}
+
+func unitParts() []part {
+	return []part{
+		packages(tierQuick, "client", "cmd/...", "docs", "internal/...", "packaging/...", "test/harness", "test/runner", "test/sim"),
+		packages(tierIntegration,
+			"internal/engine/gvisor/...", "internal/engine/qemu", "internal/node/vmm", "internal/node/guestnet", "internal/node/egress",
+			// These need programs that `make test` does not install.
+			"internal/daemon/acme", "internal/daemon/preflight", "internal/image/erofs", "internal/installer/sshexec",
+		),
+	}
+}
+
+func engineParts() []part {
+	return []part{
+		smoke("internal/engine/gvisor", "TestEngine"),
 		{
-			name: "hosts", packages: []string{"test/hosts/..."}, timeout: 10 * time.Minute,
-			alone: []string{"TestCrowdWakes", "TestFailover"},
-			first: []string{"TestStorm", "TestMatrix", "TestDrivers", "TestWorkshopOfVMs", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"},
+			tier: tierSlow, paths: []string{"test/hosts/cgroup2"}, nested: "cgroup2", weight: twoCPUs, timeout: 65 * time.Minute,
+			inputs: []string{"go.mod", "go.sum", "internal/engine", "test/emulator", "test/hosts/cgroup2"},
+		},
+		{
+			tier: tierFull, paths: []string{"internal/engine/qemu"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute,
+			tests: []string{"TestEngine", "TestOrdinaryKernel", "TestHostUpdate"},
+		},
+		{
+			tier: tierFull, paths: []string{"test/kvm", "test/hosts/cgroup2/cluster_*"}, tag: emulated, nested: "kvm",
+			weight: oneCPU, timeout: 130 * time.Minute,
 		},
 	}
 }
 
-// templateSuites install Debian packages into templates.
-func templateSuites() []suite {
-	return []suite{{
-		name: "builtin", tier: tierFull, packages: []string{"test/e2e"}, weight: 2 * emulationWeight, timeout: 90 * time.Minute,
-		tests: []string{"TestBuiltinTemplates", "TestEvaluationHarness"},
-	}}
+func consoleParts() []part {
+	return []part{
+		{tier: tierIntegration, paths: []string{"test/console", "test/oidc"}, weight: oneCPU, timeout: 15 * time.Minute},
+		{tier: tierFull, paths: []string{"test/console"}, tests: []string{"TestClass"}, weight: twoCPUs, timeout: 30 * time.Minute},
+	}
 }
 
-func slowSuites() []suite {
-	modules := []string{"go.mod", "go.sum"}
-	vms := []string{"internal/node/vmm", "internal/server/vms", "internal/engine/qemu/qmp", "internal/server/vms/vmimages", "internal/node/guestnet", "test/harness", "test/hosts/vm_*"}
-	return []suite{
+func sdkParts() []part {
+	return []part{
+		smoke("test/e2e", "TestSandboxTutorial"),
+		{tier: tierIntegration, paths: []string{"test/e2e"}, weight: oneCPU, timeout: 15 * time.Minute},
+		{tier: tierFull, paths: []string{"test/e2e/builtin_*"}, weight: twoCPUs, timeout: 90 * time.Minute},
+	}
+}
+
+func clusterParts() []part {
+	return []part{
+		smoke("test/hosts", "TestClusterJoin", "TestClusterDrain"),
 		{
-			name: "cgroup2", tier: tierSlow, packages: []string{"test/hosts/cgroup2"}, tests: []string{"TestEngine"}, nested: "cgroup2",
-			weight: 2 * emulationWeight, timeout: 65 * time.Minute,
-			inputs: slices.Concat(modules, []string{"internal/engine", "test/emulator", "test/hosts/cgroup2"}),
+			tier: tierIntegration, paths: append(hosts("cluster_", "fleet_", "launch_", "roles_", "servers_"), "test/chaos"), timeout: hostTimeout,
+			first: []string{"TestChaos", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"}, alone: []string{"TestFailover"},
 		},
 		{
-			name: "linux-boot", tier: tierSlow, packages: []string{"test/hosts", "test/e2e"}, weight: emulationWeight, timeout: 20 * time.Minute,
-			tests: []string{"TestVMLinux", "TestVMInside", "TestVMCredential", "TestVMWithoutAgent", "TestSandboxInMachine", "TestSDKKernel"},
-			inputs: slices.Concat(modules, vms, []string{
-				"cmd/cloister-guest", "internal/engine", "internal/guest", "internal/server/vms/sshgateway", "internal/cli/vms", "internal/cli/guestcmd",
-				"test/emulator", "test/hosts/kernel_test.go", "test/e2e/kernel*", "test/e2e/package-lock.json",
-			}),
-		},
-		{
-			name: "vm-cycles", tier: tierSlow, packages: []string{"test/hosts"}, tests: []string{"TestVMCycles"}, timeout: 15 * time.Minute,
-			inputs: slices.Concat(modules, vms),
-		},
-		{
-			name: "go-install", tier: tierSlow, packages: []string{"test/install"}, tests: []string{"TestGoInstallRunsASandbox"},
-			weight: emulationWeight, timeout: 20 * time.Minute,
-			inputs: slices.Concat(modules, []string{"cmd", "internal/daemon/selfbuild", "internal/server/console", "internal/engine", "internal/guest", "test/install"}),
-		},
-		{
-			name: "rpm", tier: tierSlow, packages: []string{"test/install"}, tests: []string{"TestTheRPMGoesIntoAnEmptyRoot"}, timeout: 5 * time.Minute,
-			prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
-			inputs:  slices.Concat(modules, []string{"Makefile", "packaging", "tools/package", "test/install"}),
+			tier: tierFull, paths: []string{"test/hosts", "test/chaos"}, weight: twoCPUs, timeout: 30 * time.Minute,
+			tests: []string{
+				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
+				"TestTermsLeakNothing", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner", "TestLeaderWithAClosedPort",
+				"TestBackupsOfThreeServers", "TestWokenLeaderDropsAbandonedWrites", "TestLostQuorum", "TestDroppedServersFormNoCluster",
+				"TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows", "TestNoRequestFailsInAHandover", "TestRemovedServer",
+				"TestRestoreBesideTheOldLeader", "TestPublicCertificate",
+			},
 		},
 	}
 }
 
-func classSuites() []suite {
-	return []suite{
-		{name: "vm-install", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestVMInstallsFromISO"}, weight: 2 * emulationWeight, timeout: 20 * time.Minute},
+func sandboxParts() []part {
+	return []part{
+		smoke("test/hosts", "TestPauseWriteResume", "TestResidentSandbox", "TestRestartKeepsSandboxes"),
 		{
-			name: "vm-cluster", tier: tierFull, packages: []string{"test/hosts"}, weight: 2 * emulationWeight, timeout: 15 * time.Minute,
-			tests: []string{"TestSavedImageSurvivesFailover", "TestVMOnAReleasedNode"},
+			tier: tierIntegration, paths: []string{"test/hosts/..."}, timeout: hostTimeout,
+			first: []string{"TestStorm", "TestMatrix"}, alone: []string{"TestCrowdWakes"},
 		},
-		{name: "class", tier: tierFull, packages: []string{"test/console"}, tests: []string{"TestClass"}, weight: 2 * emulationWeight, timeout: 30 * time.Minute},
+		{tier: tierFull, paths: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: twoCPUs, timeout: time.Hour},
+		{
+			tier: tierFull, paths: []string{"test/hosts", "internal/engine/gvisor", "internal/image"}, tag: "hosts", timeout: 20 * time.Minute,
+			tests: []string{"TestIdleClients", "TestHoardingOfSmallObjects", "TestRealBootstrap"},
+		},
 	}
 }
 
-func productionSuites() []suite {
-	return []suite{
+func vmParts() []part {
+	return []part{
+		smoke("test/hosts", "TestVM"),
+		{tier: tierIntegration, paths: hosts("vm_", "workshop_"), first: []string{"TestWorkshopOfVMs"}, timeout: hostTimeout},
 		{
-			name: "chart", tier: tierSlow, packages: []string{"test/kubernetes"}, timeout: 5 * time.Minute, prepare: []string{"chart-tools"},
+			tier: tierSlow, paths: []string{"test/hosts", "test/e2e"}, weight: oneCPU, timeout: 20 * time.Minute,
+			tests: []string{"TestVMLinux", "TestVMInside", "TestVMCredential", "TestVMWithoutAgent", "TestSandboxInMachine", "TestSDKKernel", "TestVMCycles"},
+			inputs: []string{
+				"go.mod", "go.sum", "cmd/cloister-guest", "internal/cli/guestcmd", "internal/cli/vms", "internal/engine", "internal/guest",
+				"internal/node/guestnet", "internal/node/vmm", "internal/server/vms", "test/e2e/kernel*", "test/e2e/package-lock.json",
+				"test/emulator", "test/harness", "test/hosts/kernel_test.go", "test/hosts/vm_*",
+			},
+		},
+		{
+			tier: tierFull, paths: []string{"test/hosts", "test/e2e", "internal/node/vmm/cloudinit"}, tag: emulated, weight: twoCPUs, timeout: time.Hour,
+			tests: []string{
+				"TestDebianImage", "TestClusterVMMoveFaults", "TestClusterVMNodeKilled", "TestVMInstallsFromISO", "TestSavedImageSurvivesFailover",
+				"TestVMTutorial", "TestCloudInit",
+			},
+		},
+	}
+}
+
+func networkParts() []part {
+	return []part{
+		{tier: tierIntegration, paths: hosts("network_", "isolation_"), timeout: hostTimeout},
+		{tier: tierFull, paths: append(hosts("network_vm_", "matrix/egress_slow_"), "test/networks"), tag: emulated, weight: twoCPUs, timeout: time.Hour},
+	}
+}
+
+func storageParts() []part {
+	return []part{
+		{
+			tier: tierIntegration, paths: hosts("backup_", "cluster_bucket_", "cluster_volume_", "storage_", "volumes/"),
+			first: []string{"TestDrivers"}, timeout: hostTimeout,
+		},
+		{
+			tier: tierFull, paths: append(hosts("image_bucket_", "transfer_"), "test/servers"), tag: emulated, nested: "servers",
+			weight: twoCPUs, timeout: 80 * time.Minute,
+		},
+	}
+}
+
+func installParts() []part {
+	return []part{
+		{tier: tierIntegration, paths: hosts("bundle_", "env_file_", "install_", "systemd/"), timeout: hostTimeout},
+		{
+			tier: tierSlow, paths: []string{"test/install"}, weight: oneCPU, timeout: 20 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
+			inputs: []string{
+				"go.mod", "go.sum", "Makefile", "cmd", "internal/daemon/selfbuild", "internal/engine", "internal/guest", "internal/server/console",
+				"packaging", "test/install", "tools/package",
+			},
+		},
+		{
+			tier: tierFull, paths: []string{"test/hosts/systemd"}, weight: twoCPUs, timeout: 45 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
+			tests: []string{
+				"TestManual", "TestRestoreOnANewHost", "TestClusterTutorial", "TestInstallRunsNFSServer", "TestInstallSeveralServers",
+				"TestInstallPromotesNodes", "TestInstallReplacesNode", "TestInstallSurvivesFailures",
+			},
+		},
+		{ // last, because `make package` deletes the packages of other architectures
+			tier: tierFull, paths: []string{"test/install"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute, prepare: []string{"machines", "package"},
+			tests: []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64", "TestGoInstallWithCgo"},
+		},
+	}
+}
+
+func kubernetesParts() []part {
+	return []part{
+		{
+			tier: tierSlow, paths: []string{"test/kubernetes"}, timeout: 5 * time.Minute, prepare: []string{"chart-tools"},
 			inputs: []string{"packaging/chart", "test/kubernetes", "docs/reference/events-metrics.md", "docs/reference/config.md", "internal/cli/version.go"},
 		},
 		{
-			name: "kubernetes", tier: tierFull, packages: []string{"test/kubernetes"}, tests: []string{"TestKubernetes"}, weight: 2 * emulationWeight,
-			timeout: 40 * time.Minute, prepare: []string{"kubernetes-tools"},
+			tier: tierFull, paths: []string{"test/kubernetes"}, tests: []string{"TestKubernetes"}, weight: twoCPUs, timeout: 40 * time.Minute,
+			prepare: []string{"kubernetes-tools"},
 		},
-		{name: "image-bucket", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestImagesInBucket"}, weight: 2 * emulationWeight, timeout: 10 * time.Minute},
-		{
-			name: "cgroup2-cluster", tier: tierFull, packages: []string{"test/hosts/cgroup2"}, tag: "emulated", tests: []string{"TestMatrixOnV2", "TestChaosOnV2"},
-			weight: emulationWeight, timeout: 130 * time.Minute,
-		},
-		{name: "acme", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestPublicCertificate"}, weight: 2, timeout: 10 * time.Minute},
 	}
 }
 
-func fullSuites() []suite {
-	const emulated, whole = "emulated", 2 * emulationWeight
-	return []suite{
+// upgradeParts have long timeouts, because the first test on a host builds the releases.
+func upgradeParts() []part {
+	return []part{
+		{tier: tierIntegration, paths: hosts("upgrade_", "cluster_upgrade_"), weight: oneCPU, timeout: 25 * time.Minute},
 		{
-			name: "servers", tier: tierFull, packages: []string{"test/servers"}, tag: emulated, nested: "servers", weight: whole, timeout: 80 * time.Minute,
-		},
-		{
-			name: "kernels", tier: tierFull, packages: []string{"internal/engine/qemu"}, tag: emulated, weight: whole, timeout: 40 * time.Minute,
-			tests: []string{"TestEngine", "TestOrdinaryKernel", "TestHostUpdate"},
-		},
-		{name: "kvm", tier: tierFull, packages: []string{"test/kvm"}, tag: emulated, nested: "kvm", weight: emulationWeight, timeout: 30 * time.Minute},
-		{name: "cloud-init", tier: tierFull, packages: []string{"internal/node/vmm/cloudinit"}, tag: emulated, tests: []string{"TestCloudInit"}, timeout: 15 * time.Minute},
-		{name: "networks", tier: tierFull, packages: []string{"test/networks"}, tag: emulated, weight: whole, timeout: 30 * time.Minute},
-		{
-			name: "vms", tier: tierFull, packages: []string{"test/hosts"}, tag: emulated, weight: emulationWeight, timeout: 60 * time.Minute,
-			tests: []string{"TestDebianImage", "TestNetworkOfVM", "TestClusterVMMoveFaults", "TestClusterVMNodeKilled"},
-		},
-		{
-			name: "package-machine", tier: tierFull, packages: []string{"test/install"}, tag: emulated, weight: whole, timeout: 30 * time.Minute,
-			tests:   []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64"},
-			prepare: []string{"machines", "package"},
-		},
-		{
-			name: "go-install-cgo", tier: tierFull, packages: []string{"test/install"}, tag: emulated, tests: []string{"TestGoInstallWithCgo"},
-			weight: whole, timeout: 40 * time.Minute,
-		},
-		{
-			name: "manual", tier: tierFull, packages: []string{"test/hosts/systemd"}, tests: []string{"TestManual", "TestRestoreOnANewHost", "TestClusterTutorial", "TestInstallRunsNFSServer"},
-			weight: emulationWeight, timeout: 45 * time.Minute, prepare: []string{"package", "ARCHS=" + runtime.GOARCH},
-		},
-		{
-			name: "failover-faults", tier: tierFull, packages: []string{"test/hosts", "test/chaos"}, weight: whole, timeout: 30 * time.Minute,
-			tests: []string{
-				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
-				"TestTermsLeakNothing", "TestReleasedClusterGrows", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner",
-				"TestLeaderWithAClosedPort", "TestBackupsOfThreeServers", "TestWokenLeaderDropsAbandonedWrites",
+			tier: tierSlow, paths: []string{"test/compat"}, weight: oneCPU, timeout: 30 * time.Minute,
+			inputs: []string{
+				"go.mod", "go.sum", "client", "internal/core", "internal/daemon", "internal/guest", "internal/image", "internal/node", "internal/proxy",
+				"internal/server", "proto", "test/compat", "test/harness/released.go",
 			},
 		},
 		{
-			name: "failover", tier: tierFull, packages: []string{"test/hosts"}, weight: whole, timeout: 15 * time.Minute,
-			tests: []string{
-				"TestLostQuorum", "TestDroppedServersFormNoCluster", "TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows",
-				"TestNoRequestFailsInAHandover", "TestRemovedServer", "TestRestoreBesideTheOldLeader",
-			},
-		},
-		{
-			name: "install-servers", tier: tierFull, packages: []string{"test/hosts/systemd"}, weight: whole, timeout: 30 * time.Minute,
-			tests: []string{"TestInstallSeveralServers", "TestInstallPromotesNodes", "TestInstallGrowsReleasedCluster", "TestInstallReplacesNode", "TestInstallSurvivesFailures"},
-		},
-		{name: "vm-tutorial", tier: tierFull, packages: []string{"test/e2e"}, tests: []string{"TestVMTutorial"}, weight: emulationWeight, timeout: 50 * time.Minute},
-		{name: "egress", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestVMOutboundRules", "TestEgressAfterFailover"}, weight: whole, timeout: 15 * time.Minute},
-		{name: "gvisor-update", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestGVisorUpdate"}, weight: whole, timeout: 60 * time.Minute},
-		{
-			name: "upgrade", tier: tierFull, packages: []string{"test/hosts", "test/hosts/systemd"}, weight: 2, timeout: 20 * time.Minute,
+			tier: tierFull, paths: []string{"test/hosts", "test/hosts/systemd"}, weight: twoCPUs, timeout: time.Hour,
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
-				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade",
+				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade", "TestGVisorUpdate",
+				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode",
 			},
 		},
-		{name: "bootstrap", tier: tierFull, packages: []string{"internal/image"}, tag: "hosts", tests: []string{"TestRealBootstrap"}, timeout: 20 * time.Minute},
 	}
-}
-
-// limitSuites take sandboxes and clients to their limits.
-func limitSuites() []suite {
-	return []suite{
-		{name: "million-files", tier: tierFull, packages: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: 2 * emulationWeight, timeout: 60 * time.Minute},
-		{name: "hoarding", tier: tierFull, packages: []string{"internal/engine/gvisor"}, tests: []string{"TestHoardingOfSmallObjects"}, timeout: 15 * time.Minute},
-		{name: "transfers", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestTransfersSendOnlyChanges"}, weight: 2 * emulationWeight, timeout: 20 * time.Minute},
-		{name: "idle", tier: tierFull, packages: []string{"test/hosts"}, tests: []string{"TestIdleClients"}, timeout: 20 * time.Minute},
-	}
-}
-
-// priority orders the suite's tests: long ones start first, and those that run alone last.
-func (s suite) priority(t testFunc) int {
-	if slices.Contains(s.alone, t.name) {
-		return -2
-	}
-	return slices.Index(s.first, t.name)
-}
-
-// compiles reports whether the suite's build includes the test.
-func (s suite) compiles(t testFunc) bool {
-	return t.builtWith(s.tag) && slices.ContainsFunc(s.packages, func(pattern string) bool {
-		parent, recursive := strings.CutSuffix(pattern, "/...")
-		return t.pkg == parent || recursive && strings.HasPrefix(t.pkg, parent+"/")
-	})
-}
-
-// names reports whether the suite lists the test by name.
-func (s suite) names(t testFunc) bool { return s.compiles(t) && slices.Contains(s.tests, t.name) }
-
-// runs reports whether the suite runs the test directly.
-func (s suite) runs(all []suite, t testFunc) bool {
-	if len(s.tests) > 0 {
-		return s.names(t)
-	}
-	return s.compiles(t) && !slices.ContainsFunc(all, func(other suite) bool { return other.names(t) })
-}
-
-// suitesOf returns the suites that run the test, directly or inside a VM.
-func suitesOf(all []suite, t testFunc) []suite {
-	return slices.DeleteFunc(slices.Clone(all), func(s suite) bool {
-		nested := s.nested != "" && t.builtWith(s.nested) && !t.builtWith("")
-		return !nested && !s.runs(all, t)
-	})
-}
-
-func suiteNames(list []suite) string {
-	names := make([]string, len(list))
-	for i, s := range list {
-		names[i] = s.name
-	}
-	return strings.Join(names, ", ")
 }

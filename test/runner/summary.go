@@ -21,10 +21,10 @@ type totals struct {
 	results   []*result
 }
 
-func (r *run) totals(s suite) totals {
+func (r *run) totals(name string) totals {
 	var t totals
 	var start, end time.Time
-	for _, o := range r.outcomes[s.name] {
+	for _, o := range r.outcomes[name] {
 		if start.IsZero() || o.start.Before(start) {
 			start = o.start
 		}
@@ -52,9 +52,9 @@ func (r *run) totals(s suite) totals {
 func (r *run) summarize(eventsPath string) bool {
 	var sum totals
 	var rows strings.Builder
-	for _, s := range r.selected {
-		t := r.totals(s)
-		fmt.Fprintf(&rows, "%s\t%d\t%d\t%d\t%s\t%s\n", s.name, t.passed, t.failed, t.cached, t.wall.Round(time.Second), t.cpu.Round(time.Second))
+	for _, name := range suiteNames(r.selected) {
+		t := r.totals(name)
+		fmt.Fprintf(&rows, "%s\t%d\t%d\t%d\t%s\t%s\n", name, t.passed, t.failed, t.cached, t.wall.Round(time.Second), t.cpu.Round(time.Second))
 		sum.passed, sum.failed, sum.results = sum.passed+t.passed, sum.failed+t.failed, append(sum.results, t.results...)
 	}
 	printSlowest(r.out, sum.results)
@@ -112,29 +112,13 @@ func excerpt(output []string) string {
 	return strings.Join(lines[max(0, len(lines)-maxLines):], "")
 }
 
-// printOmitted lists the suites that did not run.
+// printOmitted lists the suites of the tiers above those that ran.
 func (r *run) printOmitted() {
-	var due, unchanged, full []suite
-	for _, s := range r.all {
-		switch {
-		case s.tier == tierDefault || slices.ContainsFunc(r.selected, func(ran suite) bool { return ran.name == s.name }):
-		case s.tier == tierFull:
-			full = append(full, s)
-		case r.passed.due(s):
-			due = append(due, s)
-		default:
-			unchanged = append(unchanged, s)
-		}
-	}
-	if len(due)+len(unchanged)+len(full) > 0 {
-		_, _ = fmt.Fprintln(r.out, "\nLeft to `make test-full`:")
-	}
-	for _, group := range []struct {
-		label  string
-		suites []suite
-	}{{"slow, due in `make test-slow`", due}, {"slow, passed with the current inputs", unchanged}, {"only in `make test-full`", full}} {
-		if len(group.suites) > 0 {
-			_, _ = fmt.Fprintf(r.out, "  %s: %s\n", group.label, suiteNames(group.suites))
+	_, _ = fmt.Fprintln(r.out)
+	highest := slices.MaxFunc(r.selected, func(a, b part) int { return cmp.Compare(a.tier, b.tier) }).tier
+	for t := highest + 1; t <= tierFull; t++ {
+		if left := filter(r.all, func(p part) bool { return p.tier == t && (t != tierSlow || r.passed.due(p)) }); len(left) > 0 {
+			_, _ = fmt.Fprintf(r.out, "Left to `make %s`: %s\n", t.target(), strings.Join(suiteNames(left), ", "))
 		}
 	}
 }

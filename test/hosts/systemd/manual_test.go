@@ -157,7 +157,7 @@ func (b *block) omit(t *testing.T, command string) {
 }
 
 // TestManual runs the command blocks of the guides for installing and maintaining hosts, as printed. It fails for a line that it neither
-// runs nor omits. The suites go-install, rpm and kubernetes, and the build of every suite, cover the other ways to install.
+// runs nor omits. The packages test/install and test/kubernetes, and the build of every suite, cover the other ways to install.
 func TestManual(t *testing.T) {
 	pages := slices.DeleteFunc(guidesIn(t, "Install", "Maintain a cluster"), func(page string) bool { return page == "kubernetes" })
 	m := readManual(t, "how-to", append(pages, "control-placement", "proxies", "rotate-certificates", "use-reflinks")...)
