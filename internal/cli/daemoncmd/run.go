@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 )
 
 func (dc commands) runCommand() *cobra.Command {
@@ -35,6 +36,7 @@ func (dc commands) runCommand() *cobra.Command {
 }
 
 func (dc commands) run(c *cobra.Command, f *startFlags) error {
+	systemd.AbortOnCrash(dc.Environ)
 	at := config.Host{}.Locate(c.Flags(), dc.Environ)
 	if at.Unit == "" {
 		dc.Environ = withSettingsFile(dc.Environ, config.MainFile)

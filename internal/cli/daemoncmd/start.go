@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -102,6 +103,7 @@ func needRoot(c *cobra.Command, r daemon.Roles) error {
 
 // startForeground runs the roles in this process until it is stopped. events is the file descriptor for start events, or 0.
 func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles, events int) error {
+	systemd.AbortOnCrash(dc.Environ)
 	notify := dc.showStart()
 	if events != 0 {
 		syscall.CloseOnExec(events)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
@@ -40,6 +41,9 @@ func startFailure(ended error, log string, began int64) error {
 	return explainFailure(ended, text, log)
 }
 
+// crashLine matches the first line that the Go runtime prints when it crashes.
+var crashLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
+
 // explainFailure is startFailure for the text of a log.
 func explainFailure(ended error, text, log string) error {
 	before, reason, found := text, "", false
@@ -48,6 +52,9 @@ func explainFailure(ended error, text, log string) error {
 	}
 	if !found {
 		reason = fmt.Sprintf("the daemon exited before it was ready (%v)", ended)
+	}
+	if at := crashLine.FindStringIndex(text); at != nil && !found { // the stacks of all goroutines follow
+		before, reason = text[:at[0]], reason+": "+text[at[0]:at[1]]
 	}
 	if before = lastLines(before, 10); before == "" {
 		return fmt.Errorf("%s", reason)

@@ -39,3 +39,11 @@ func TestFailedStartReportsErrorFirst(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestStartFailureNamesThePanic(t *testing.T) {
+	log := "opening the store\npanic: out of range\n\n" + strings.Repeat("goroutine 7 [select]:\n", 50)
+	got := explainFailure(errors.New("aborted"), log, "the journal").Error()
+	if !strings.Contains(got, "panic: out of range") || !strings.HasSuffix(got, "opening the store") {
+		t.Errorf("got %q, want the panic and the log before it", got)
+	}
+}
