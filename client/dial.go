@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpproxy"
 )
 
 const dialTimeout = 5 * time.Second
@@ -29,7 +31,7 @@ func proxyFor(r *http.Request) (*url.URL, error) {
 	if belowLocalhost(r.URL.Hostname()) {
 		return nil, nil //nolint:nilnil // like http.ProxyFromEnvironment
 	}
-	return http.ProxyFromEnvironment(r)
+	return httpproxy.FromEnvironment().ProxyFunc()(r.URL) // the cloister binary disables the function of net/http
 }
 
 func dial(ctx context.Context, network, addr string) (net.Conn, error) {

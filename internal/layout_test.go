@@ -6,7 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -83,6 +86,26 @@ func TestClientCommandsArePortable(t *testing.T) {
 	for line := range strings.Lines(string(out)) {
 		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "golang.org/x/sys/unix") {
 			t.Errorf("the CLI for Windows depends on %s, which imports x/sys/unix", name)
+		}
+	}
+}
+
+// The binary disables http.ProxyFromEnvironment, so a transport with it would ignore the operator's proxy.
+func TestTransportsUseEnvproxy(t *testing.T) {
+	use := regexp.MustCompile(`(?m)^[^/\n]*http\.ProxyFromEnvironment`)
+	for _, p := range listPackages(t) {
+		name := strings.TrimPrefix(p.ImportPath, module)
+		if name == "internal/lib/envproxy" || within(name, "internal/guest") || within(name, "test") {
+			continue
+		}
+		for _, file := range p.GoFiles {
+			text, err := os.ReadFile(filepath.Join("..", name, file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if use.Match(text) {
+				t.Errorf("%s/%s uses http.ProxyFromEnvironment; use envproxy.For", name, file)
+			}
 		}
 	}
 }

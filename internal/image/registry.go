@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 )
 
 // stallTimeout is how long a transfer to or from a registry may make no progress.
@@ -120,7 +121,7 @@ func (s *Store) newWatch(ctx context.Context, registry string, by Restrictions) 
 	timeout := s.cfg.ResponseTimeout
 	ctx, cancel := context.WithCancelCause(ctx)
 	t := &http.Transport{
-		Proxy:       http.ProxyFromEnvironment,
+		Proxy:       envproxy.For,
 		DialContext: (&net.Dialer{Timeout: timeout}).DialContext, TLSHandshakeTimeout: timeout,
 		ResponseHeaderTimeout: stallTimeout, ForceAttemptHTTP2: true, IdleConnTimeout: stallTimeout,
 	}

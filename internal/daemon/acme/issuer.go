@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 )
@@ -86,6 +87,7 @@ func (i *Issuer) newManager(ctx context.Context) (*certmagic.Cache, *certmagic.C
 	})
 	magic = certmagic.New(cache, certmagic.Config{Storage: &storage{docs: i.docs}, Logger: log, DisableStorageCheck: true, OCSP: certmagic.OCSPConfig{DisableStapling: true}})
 	issuer := certmagic.ACMEIssuer{CA: i.cfg.ACMEDirectory, Email: i.cfg.ACMEEmail, Agreed: true, TrustedRoots: i.roots, DNS01Solver: ownServers{i}, Logger: log}
+	issuer.HTTPProxy = envproxy.For
 	if provider := providerOf(i.cfg); provider != nil {
 		provider = followAliases(provider, certmagic.RecursiveNameservers(i.cfg.ACMEResolvers))
 		issuer.DNS01Solver = &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{DNSProvider: provider, Resolvers: i.cfg.ACMEResolvers, Logger: log}}

@@ -316,12 +316,16 @@ func use(ctx context.Context, cn *clientconn.Conn, s client.Sandbox, proxies []c
 	if err := checkHealth(ctx, g.URL, g.Do); err != nil {
 		return fmt.Errorf("port: %w", err)
 	}
-	return checkProxies(ctx, s, proxies)
+	return checkProxies(ctx, s, proxies, cn.Local)
 }
 
 // checkProxies sends a request to the sandbox through each proxy that reports its public address.
-func checkProxies(ctx context.Context, s client.Sandbox, proxies []client.Proxy) error {
-	hc := &http.Client{Transport: client.NewTransport()}
+func checkProxies(ctx context.Context, s client.Sandbox, proxies []client.Proxy, inCluster bool) error {
+	transport := client.NewTransport()
+	if inCluster {
+		transport.Proxy = nil
+	}
+	hc := &http.Client{Transport: transport}
 	defer hc.CloseIdleConnections()
 	for _, p := range proxies {
 		if p.ID == "local" || p.Address == "" || p.State != "ready" {

@@ -88,7 +88,7 @@ func TestNodeThatJustDied(t *testing.T) {
 func TestSkipsSilentProxy(t *testing.T) {
 	s := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(s.Close)
-	if err := checkProxies(t.Context(), client.Sandbox{ID: "a"}, []client.Proxy{{Name: "p", State: "silent", Address: s.URL}}); err != nil {
+	if err := checkProxies(t.Context(), client.Sandbox{ID: "a"}, []client.Proxy{{Name: "p", State: "silent", Address: s.URL}}, true); err != nil {
 		t.Error(err)
 	}
 }

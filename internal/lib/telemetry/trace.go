@@ -15,6 +15,8 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/resource"
 	"go.opentelemetry.io/otel/sdk/trace"
+
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 )
 
 // scope is the instrumentation scope of all spans.
@@ -39,7 +41,7 @@ func StartTracing(ctx context.Context, t Tracing) (stop func(context.Context) er
 	if u.Path == "" || u.Path == "/" {
 		u.Path = "/v1/traces"
 	}
-	exporter, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(u.String()))
+	exporter, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(u.String()), otlptracehttp.WithProxy(envproxy.For))
 	if err != nil {
 		return nil, fmt.Errorf("open trace exporter %s: %w", t.Endpoint, err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 )
 
 // partBytes is the part size for uploads of unknown length, and so their memory use. With 10,000 parts, it limits such a file to 156 GiB.
@@ -99,9 +100,11 @@ func New(cfg Config) (*Bucket, error) {
 	}
 	secure, transport := u.Scheme == "https", cfg.Transport
 	if transport == nil {
-		if transport, err = minio.DefaultTransport(secure); err != nil {
+		standard, err := minio.DefaultTransport(secure)
+		if err != nil {
 			return nil, fmt.Errorf("bucket %.80q: %w", cfg.Bucket, err)
 		}
+		standard.Proxy, transport = envproxy.For, standard
 	}
 	client, err := minio.New(u.Host, &minio.Options{
 		Secure: secure, Region: cfg.Region, Transport: regions{transport}, BucketLookup: lookup, Creds: signer(cfg, u),

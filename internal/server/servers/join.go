@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -178,9 +177,6 @@ func (m *Manager) replace(ctx context.Context, all []Status, old *Status, joiner
 
 // ProbeStorePort checks that this host can connect to a store port as etcd does.
 func ProbeStorePort(ctx context.Context, address string) error {
-	if proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: address}}); proxy != nil {
-		return fmt.Errorf("HTTPS_PROXY applies to %s: add the addresses of all servers to NO_PROXY in the daemon's environment", address)
-	}
 	c, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return fmt.Errorf("%w; open that port between the servers, or set the right address with --cluster-advertise", err)

@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -73,7 +74,7 @@ const (
 
 // newClient returns an HTTP client that enforces rules, if they are not nil. It does not follow redirects, which count as rejections.
 func newClient(rules *safedial.Rules) *http.Client {
-	t := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: requestTimeout, ForceAttemptHTTP2: true}
+	t := &http.Transport{Proxy: envproxy.For, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: requestTimeout, ForceAttemptHTTP2: true}
 	if rules != nil {
 		rules.Guard(t, requestTimeout)
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 )
 
@@ -69,7 +70,7 @@ type decision struct {
 
 // New returns a client of the service at a URL.
 func New(to string) *Client {
-	t := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute}
+	t := &http.Transport{Proxy: envproxy.For, MaxIdleConnsPerHost: 8, IdleConnTimeout: time.Minute}
 	return &Client{url: to, client: &http.Client{Transport: t, Timeout: timeout}, cache: make(map[Request]decision)}
 }
 

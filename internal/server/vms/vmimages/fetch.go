@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/vms/catalog"
 )
@@ -280,7 +281,7 @@ func (im *Manager) importStream(ctx context.Context, j *job, write func(context.
 
 // download writes the content of a URL to a writer.
 func (im *Manager) download(ctx context.Context, j *job, u *url.URL, rules safedial.Rules, to io.Writer) error {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSHandshakeTimeout: responseTimeout, ResponseHeaderTimeout: responseTimeout, DisableCompression: true}
+	transport := &http.Transport{Proxy: envproxy.For, ForceAttemptHTTP2: true, TLSHandshakeTimeout: responseTimeout, ResponseHeaderTimeout: responseTimeout, DisableCompression: true}
 	rules.Guard(transport, responseTimeout)
 	defer transport.CloseIdleConnections()
 	ctx, cancel := context.WithCancelCause(ctx)
