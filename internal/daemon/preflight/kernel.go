@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/pauth"
 )
 
 // The minimum and the recommended kernel. nftables supports NAT for IPv4 and IPv6 in one table since 5.2, and a process can start inside a
@@ -28,7 +30,19 @@ func checkKernel(context.Context, Settings) []Finding {
 	if err := unix.Uname(&uts); err != nil {
 		return []Finding{warn("kernel", fmt.Sprintf("version unknown: %v", err), "check that uname works")}
 	}
-	return []Finding{evalKernel(unix.ByteSliceToString(uts.Release[:]), runtime.GOARCH)}
+	return append([]Finding{evalKernel(unix.ByteSliceToString(uts.Release[:]), runtime.GOARCH)}, evalArm64(os.Getpagesize(), pauth.Unavoidable())...)
+}
+
+// evalArm64 reports the problems that only arm64 kernels can have.
+func evalArm64(pageBytes int, signsPointers bool) []Finding {
+	var out []Finding
+	if pageBytes != 4<<10 {
+		out = append(out, fail("page size", fmt.Sprintf("the kernel has %d KiB pages, on which sandboxes cannot run", pageBytes>>10), "boot a kernel with 4 KiB pages (CONFIG_ARM64_4K_PAGES)"))
+	}
+	if signsPointers {
+		out = append(out, warn("pointer authentication", "the kernel cannot disable it, so programs with branch protection crash after a resume, fork or move", "install Linux 5.13 or newer"))
+	}
+	return out
 }
 
 func evalKernel(release, arch string) Finding {

@@ -323,6 +323,8 @@ func TestEvalNetwork(t *testing.T) {
 		"no nftables":      {evalNetwork(networkFacts{table: unix.ENOENT})[1], want{LevelFail, "nft_fib_inet"}},
 		"no connlimit":     {evalNetwork(networkFacts{table: unix.ENOENT})[1], want{LevelFail, "nft_connlimit"}},
 		"no namespace":     {evalNetwork(networkFacts{space: unix.EPERM})[0], want{LevelFail, "root"}},
+		"64 KiB pages":     {evalArm64(64<<10, false)[0], want{LevelFail, "64 KiB"}},
+		"signed pointers":  {evalArm64(4<<10, true)[0], want{LevelWarn, "branch protection"}},
 		"forwarding":       {evalForwarding(1, true, true), want{LevelOK, "on"}},
 		"forwarding off":   {evalForwarding(0, true, true), want{LevelOK, "Cloister enables"}},
 		"forwarding fails": {evalForwarding(0, true, false), want{LevelFail, "sysctl -w"}},

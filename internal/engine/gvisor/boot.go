@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/cpuid"
 	"gvisor.dev/gvisor/pkg/fd"
+	"gvisor.dev/gvisor/pkg/hostarch"
 	"gvisor.dev/gvisor/pkg/metric"
 	"gvisor.dev/gvisor/pkg/ring0"
 	"gvisor.dev/gvisor/pkg/sentry/devices/nvproxy/nvconf"
@@ -71,6 +72,9 @@ func (b *bootCommand) Execute(_ context.Context, f *flag.FlagSet, args ...any) s
 }
 
 func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitStatus) error {
+	if size := os.Getpagesize(); size != hostarch.PageSize {
+		return fmt.Errorf("the host's kernel has %d KiB pages: boot one with %d KiB pages", size>>10, hostarch.PageSize>>10)
+	}
 	debug.SetTraceback(conf.Traceback)
 	cpuid.Initialize()
 	ring0.InitDefault()

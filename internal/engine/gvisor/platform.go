@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/pauth"
 )
 
 // gVisor's platform intercepts a guest's system calls and page faults. The default is systrap. Saved processes depend on their platform:
@@ -54,6 +55,33 @@ func (s *singlePlatform) New(opts platform.Options) (_ platform.Platform, err er
 	}
 	s.created, err = s.Constructor.New(opts)
 	return s.created, err
+}
+
+// disablePointerAuth disables pointer authentication for guests on systrap. The first platform forks the process from which all guest
+// processes descend. The KVM platform uses constant keys.
+func disablePointerAuth() {
+	if original, err := platform.Lookup(platformSystrap); err == nil {
+		platform.Register(platformSystrap, &unsignedPlatform{Constructor: original})
+	}
+}
+
+type unsignedPlatform struct {
+	platform.Constructor
+
+	forked bool
+}
+
+// New implements platform.Constructor.
+func (u *unsignedPlatform) New(opts platform.Options) (p platform.Platform, err error) {
+	if u.forked { // a restore, during which seccomp may forbid prctl
+		return u.Constructor.New(opts)
+	}
+	u.forked = true
+	err = pauth.Without(func() (err error) {
+		p, err = u.Constructor.New(opts)
+		return err
+	})
+	return p, err
 }
 
 // onRestore calls f when a restore on systrap has created its platform and its memory file, before it decodes the kernel's state.

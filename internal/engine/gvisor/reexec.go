@@ -64,6 +64,7 @@ func Maybe() {
 	start.garbage.PutOff()
 	registerSeccomp()
 	reuseKVM()
+	disablePointerAuth()
 	compat.Install()
 	mapped.Install()
 	mounts.Install()
