@@ -34,6 +34,8 @@ type Machine struct {
 	Paced bool
 	// NoXSAVE turns off XSAVE and AVX. With them, gVisor's nested guest faults under QEMU 7.2 when it restores FPU state.
 	NoXSAVE bool
+	// PointerAuth gives an arm64 VM a CPU with pointer authentication.
+	PointerAuth bool
 	// Silence, if set, is how long the guest may write no results before Boot stops it. It detects a hung VM without failing a slow one.
 	Silence time.Duration
 
@@ -171,6 +173,9 @@ func (m *Machine) processors() (args []string, parameters string) {
 	}
 	if m.NoXSAVE {
 		parameters += " noxsave"
+	}
+	if m.PointerAuth {
+		args = append(args, "-cpu", "max,pauth-impdef=on,sve=off") // the standard algorithm is slow to emulate
 	}
 	if m.arch == "amd64" {
 		return append(args, "-cpu", "max,-erms,-fsrm,-la57,-smap,-pku"), parameters + " clearcpuid=rep_good"

@@ -3,6 +3,7 @@
 package install_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -41,4 +42,27 @@ func TestSandboxOnArm64(t *testing.T) {
 	emulator.Output(t, ".", "cp", "testdata/arm64", filepath.Join(root, "proof"))
 	m.MakeDisk(t, root, "8G")
 	check(t, m, m.Boot(t, vmTimeout))
+}
+
+// TestPointerAuthOnArm64 runs testdata/pauth on CPUs with and without pointer authentication.
+func TestPointerAuthOnArm64(t *testing.T) {
+	harness.NeedRoot(t)
+	m := emulator.NewOf(t, "arm64")
+	root := m.File("root")
+	for _, dir := range []string{"dev", "proc", "sys", "run", "tmp"} {
+		emulator.MakeDir(t, filepath.Join(root, dir))
+	}
+	emulator.Output(t, ".", "env", "GOARCH=arm64", "go", "build", "-o", root, "./testdata/pauth")
+	if err := os.WriteFile(filepath.Join(root, "suite"), []byte("pauth /pauth\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, m.PointerAuth = range []bool{true, false} {
+		m.MakeDisk(t, root, "64M")
+		ended := m.Boot(t, vmTimeout)
+		got, err := os.ReadFile(m.File("results"))
+		want := fmt.Sprintf("plain=%t without=true unavoidable=false err=<nil>", !m.PointerAuth)
+		if ended != nil || !strings.Contains(string(got), want) {
+			t.Errorf("got %q, %v, %v; want %q", got, ended, err, want)
+		}
+	}
 }
