@@ -307,8 +307,11 @@ func (c *Manager) Move(id types.SandboxID, pid int) error {
 
 // Kill kills every process in a guest's cgroup.
 func (c *Manager) Kill(id types.SandboxID) {
-	if c.Unified() && writeIfExists(filepath.Join(c.Dirs(id)[0], "cgroup.kill"), "1") == nil {
-		return
+	if c.Unified() {
+		file := filepath.Join(c.Dirs(id)[0], "cgroup.kill") // since Linux 5.14
+		if _, err := os.Stat(file); err == nil && writeFile(file, "1") == nil {
+			return
+		}
 	}
 	for _, pid := range c.PIDs(id) {
 		_ = unix.Kill(pid, unix.SIGKILL) // it may have exited

@@ -364,3 +364,17 @@ func TestDirsOfPrestartedSentry(t *testing.T) {
 		}
 	}
 }
+
+func TestKillWithoutKillFile(t *testing.T) {
+	c, child := fakeV2(t), exec.CommandContext(t.Context(), "sleep", "600")
+	if err := child.Start(); err != nil {
+		t.Fatal(err)
+	}
+	put(t, filepath.Join(c.Dirs("a")[0], "cgroup.procs"), strconv.Itoa(child.Process.Pid)+"\n")
+	c.Kill("a")
+	_ = child.Process.Signal(syscall.SIGTERM) // the first fatal signal determines the status
+	_ = child.Wait()
+	if status, _ := child.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGKILL {
+		t.Errorf("the process ended with %v, want SIGKILL", child.ProcessState)
+	}
+}
