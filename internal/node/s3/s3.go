@@ -18,6 +18,7 @@ import (
 	"strings"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/envproxy"
@@ -140,8 +141,10 @@ func (b *Bucket) Put(ctx context.Context, name string, r io.Reader, size int64, 
 }
 
 func (b *Bucket) put(ctx context.Context, name string, r io.Reader, size int64) error {
-	// Parts have their own checksum. Signing the payload too needs a chunked encoding that not every service supports.
+	// Signing the payload needs a chunked encoding that not every service supports.
 	opts := minio.PutObjectOptions{ContentType: "application/octet-stream", DisableContentSha256: true}
+	// Object Lock requires a checksum. The client sends a file to Google in one request, and would buffer all of it to compute one.
+	opts.SendContentMd5 = size >= 0 && size <= partBytes || !s3utils.IsGoogleEndpoint(*b.client.EndpointURL())
 	if size < 0 {
 		opts.PartSize = partBytes
 	}

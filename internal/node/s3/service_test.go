@@ -148,3 +148,36 @@ func TestAddressing(t *testing.T) {
 		}
 	}
 }
+
+// A bucket with Object Lock rejects objects and parts without a checksum.
+func TestUploadsHaveChecksums(t *testing.T) {
+	b := openBehind(t, func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == http.MethodPut && r.Header.Get("Content-MD5") == "" { // the service verifies its value
+			t.Errorf("PUT %s has no checksum", r.URL)
+		}
+		return false
+	}, func(*Config) {})
+	for _, size := range []int{-1, 1, partBytes + 1} {
+		if err := b.Put(t.Context(), "a", strings.NewReader(strings.Repeat("x", max(size, 1))), int64(size), nil); err != nil {
+			t.Errorf("size %d: %v", size, err)
+		}
+	}
+}
+
+// lastChecksum is a transport that accepts every upload.
+type lastChecksum struct{ value string }
+
+func (l *lastChecksum) RoundTrip(r *http.Request) (*http.Response, error) {
+	l.value = r.Header.Get("Content-MD5")
+	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody, Request: r}, r.Body.Close()
+}
+
+func TestLargeUploadsToGoogleAreStreamed(t *testing.T) {
+	var last lastChecksum
+	b := open(t, func(c *Config) { c.Endpoint, c.Transport = "https://storage.googleapis.com", &last })
+	for size, buffered := range map[int64]bool{-1: false, 1: true, partBytes + 1: false} {
+		if err := b.Put(t.Context(), "a", io.MultiReader(strings.NewReader("x")), size, nil); err != nil || (last.value != "") != buffered {
+			t.Errorf("size %d: checksum %q, %v", size, last.value, err)
+		}
+	}
+}
