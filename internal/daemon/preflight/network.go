@@ -117,17 +117,19 @@ func evalNetwork(f networkFacts) []Finding {
 	return []Finding{link, table}
 }
 
-func checkForwarding(context.Context, Settings) []Finding {
+func checkForwarding(_ context.Context, s Settings) []Finding {
 	const path = "/proc/sys/net/ipv4/ip_forward"
 	value, known := readNumber(path)
-	return []Finding{evalForwarding(value, known, unix.Access(path, unix.W_OK) == nil)}
+	return []Finding{evalForwarding(value, known, unix.Access(path, unix.W_OK) == nil, s.NodeRuns)}
 }
 
-func evalForwarding(value int64, known, writable bool) Finding {
+func evalForwarding(value int64, known, writable, nodeRuns bool) Finding {
 	const check = "ip forwarding"
 	switch {
 	case known && value == 1:
 		return ok(check, "on")
+	case nodeRuns:
+		return fail(check, "net.ipv4.ip_forward is off: sandboxes cannot reach the internet or each other", "sysctl -w net.ipv4.ip_forward=1")
 	case writable:
 		return ok(check, "off; Cloister enables net.ipv4.ip_forward at startup and leaves it enabled")
 	}

@@ -66,6 +66,8 @@ type Settings struct {
 	Clustered bool
 	// DaemonPID is the PID of a running daemon that may be using the ports, or 0.
 	DaemonPID int
+	// NodeRuns means that this daemon runs a node.
+	NodeRuns bool
 	// Range is the guests' address range.
 	Range netip.Prefix
 	// Secrets are files that only root should be able to read. Missing files are ignored.

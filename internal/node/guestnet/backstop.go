@@ -2,7 +2,9 @@ package guestnet
 
 import (
 	"errors"
+	"maps"
 	"os"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -37,6 +39,13 @@ func (f *firewall) setForwarding(links ...string) error {
 		}
 		return errors.Join(errs...)
 	})
+}
+
+// reseal restores the forwarding setting of each link, which a change of net.ipv4.ip_forward overwrites.
+func (f *firewall) reseal() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.setForwarding(slices.Collect(maps.Keys(f.permits))...)
 }
 
 // sealedChain rejects what a sealed link sends to the outside. Routing would drop it silently, before the chain "forward".

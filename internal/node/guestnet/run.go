@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// tick is how often Run checks the table and the links of stopped sandboxes.
+	// tick is how often Run checks the table, IP forwarding and the links of stopped sandboxes.
 	tick = 2 * time.Second
 	// reapAfterTicks is how many ticks the kernel gets to remove a link before Run deletes it.
 	reapAfterTicks = 1
@@ -24,8 +24,8 @@ const (
 	forwardSetting = "ipv4/ip_forward"
 )
 
-// Run fills the pool, restores the rules if another process removes them, and finishes the cleanup after Release. It blocks until ctx is
-// done, and then empties the pool.
+// Run fills the pool, restores the rules and IP forwarding if another process changes them, and finishes the cleanup after Release. It
+// blocks until ctx is done, and then empties the pool.
 func (m *Manager) Run(ctx context.Context) error {
 	if err := m.prepare(ctx); err != nil {
 		return err
@@ -45,6 +45,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-ticker.C:
 			m.reap()
 			m.guard()
+			m.guardForwarding()
 		}
 	}
 }
@@ -131,6 +132,18 @@ func (m *Manager) guard() {
 	}
 }
 
+// guardForwarding enables IP forwarding again, for example after "sysctl --system".
+func (m *Manager) guardForwarding() {
+	changed, err := m.enableForwarding()
+	if changed {
+		m.log.Warn("another process disabled net.ipv4.ip_forward; remove that setting from /etc/sysctl.d")
+		err = m.fw.reseal()
+	}
+	if err != nil {
+		m.log.Error("ip forwarding cannot be restored", slog.Any("err", err))
+	}
+}
+
 // prepare sets up the host once: the range's route, IP forwarding and the rules.
 func (m *Manager) prepare(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
@@ -145,7 +158,7 @@ func (m *Manager) prepare(ctx context.Context) error {
 	if err := m.takeRange(); err != nil {
 		return err
 	}
-	if err := m.enableForwarding(); err != nil {
+	if _, err := m.enableForwarding(); err != nil {
 		return err
 	}
 	if err := m.fw.ensure(); err != nil {
@@ -187,8 +200,8 @@ func (m *Manager) takeRange() error {
 }
 
 // enableForwarding enables IP forwarding. It is never disabled again, because other software may have come to rely on it.
-func (m *Manager) enableForwarding() error {
-	return inNamespace(m.host, func() error {
+func (m *Manager) enableForwarding() (changed bool, err error) {
+	err = inNamespace(m.host, func() error {
 		before, err := os.ReadFile("/proc/sys/net/" + forwardSetting)
 		if err != nil {
 			return fmt.Errorf("read setting net/%s: %w", forwardSetting, err)
@@ -200,8 +213,10 @@ func (m *Manager) enableForwarding() error {
 			return errdefs.Unavailablef("%v: run \"sysctl -w net.ipv4.ip_forward=1\" on the host", err)
 		}
 		m.log.Info("ip forwarding enabled", slog.String("setting", "net.ipv4.ip_forward"), slog.String("before", strings.TrimSpace(string(before))))
+		changed = true
 		return nil
 	})
+	return changed, err
 }
 
 // Sweep removes this node's links and rules that belong to no sandbox. Call it after Adopt.
