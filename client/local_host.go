@@ -28,6 +28,8 @@ type LocalHost struct {
 	Connections []Tunnel    `json:"connections"`
 	Addresses   AddressPool `json:"addresses"`
 	Names       []DNSName   `json:"names"`
+	// Problems are those of the host's node, checked for this request.
+	Problems []HostProblem `json:"problems,omitempty"`
 }
 
 // LaunchTarget is a host that a launched host keeps dialing.

@@ -48,6 +48,8 @@ type Node struct {
 	UsedDisk   float64 `json:"used_disk"`
 	// DiskPressure is set if the node rejects new sandboxes for lack of disk space.
 	DiskPressure string `json:"disk_pressure,omitempty"`
+	// Problems are the results of the node's periodic checks of its host.
+	Problems []HostProblem `json:"problems,omitempty"`
 	// ClockAheadSeconds is the offset of the node's clock from the server's. It is 0 if the offset is harmless.
 	ClockAheadSeconds float64 `json:"clock_ahead_seconds,omitempty"`
 	// Address is where the node accepts connections from other members. It is empty if the node is reachable only through the server.
@@ -62,6 +64,14 @@ type Node struct {
 	VMMemoryBytes int64 `json:"vm_memory_bytes,omitempty"`
 	// VMMemoryLimitBytes limits VMMemoryBytes. It is 0 if only Capacity applies.
 	VMMemoryLimitBytes int64 `json:"vm_memory_limit_bytes,omitempty"`
+}
+
+// HostProblem is a condition of a node's host that impairs its sandboxes.
+type HostProblem struct {
+	// Check is the name of the check in `cloister doctor`.
+	Check  string `json:"check"`
+	Detail string `json:"detail"`
+	Remedy string `json:"remedy"`
 }
 
 // Taint prevents a node from receiving sandboxes that do not tolerate it.

@@ -19,6 +19,7 @@ func (d *daemon) serveHostInfo(w http.ResponseWriter, r *http.Request) {
 	}
 	d.pool.Describe(&m)
 	if d.node != nil {
+		m.Problems = d.node.host.check(r.Context())
 		if err := d.node.describe(r.Context(), &m); err != nil {
 			httpio.Fail(w, err)
 			return

@@ -50,6 +50,7 @@ type nodeRole struct {
 	network *egress.Node
 	agent   *agent.Agent
 	uplink  *uplink
+	host    *hostWatch
 	// sentries are the binaries that engine runs sandboxes in.
 	sentries *sentry.Store
 	// localAPI serves the node's local API, and history stores its events. Both are nil if the server is in the same process.
@@ -94,6 +95,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressFilter: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
+	cfg.Problems = parts.host.last
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
 		return err
@@ -212,7 +214,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	if err != nil {
 		return nil, fmt.Errorf("open the overlay network: %w", err)
 	}
-	n := &nodeRole{engine: eng, sentries: sentries}
+	n := &nodeRole{engine: eng, sentries: sentries, host: &hostWatch{guests: d.cfg.Range(), log: d.log}}
 	n.network, err = d.withEgress(n, between)
 	return n, err
 }
@@ -308,6 +310,7 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	}
 	loops.Go(func() error { return n.network.Run(ctx) })
 	loops.Go(func() error { return n.agent.Run(ctx) })
+	loops.Go(func() error { n.host.run(ctx); return nil })
 	return nil
 }
 

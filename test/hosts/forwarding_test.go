@@ -2,6 +2,8 @@ package hosts_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -28,4 +30,32 @@ func TestForwardingIsRestored(t *testing.T) {
 		t.Fatalf("disable forwarding: exit code %d", code)
 	}
 	c.Wait("forwarding on all other links", func(ctx context.Context) bool { return disabled(ctx) == sealed })
+}
+
+func TestSmokeFailsWhileFirewallDrops(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{Nodes: 1})
+	node := c.Nodes[0]
+	for _, step := range []struct {
+		policy string
+		code   int
+	}{{"DROP", 1}, {"ACCEPT", 0}} {
+		node.Run(t.Context(), "iptables-nft", "-P", "FORWARD", step.policy)
+		reports := func(ctx context.Context, m *harness.Machine, code int, args ...string) error {
+			out, got := m.CLI(ctx, args...)
+			if got != code || strings.Contains(out, "-i clo+ -j ACCEPT") != (step.policy == "DROP") {
+				return fmt.Errorf("policy %s: %s on %s: exit code %d\n%s", step.policy, args, m.Name, got, out)
+			}
+			return nil
+		}
+		if err := reports(t.Context(), node, step.code, "smoke"); err != nil { // without a delay
+			t.Fatal(err)
+		}
+		c.Wait("the node's report", func(ctx context.Context) bool {
+			n, err := c.Node(ctx, node)
+			return err == nil && len(n.Problems) == step.code
+		})
+		harness.Eventually(t, func(ctx context.Context) error {
+			return errors.Join(reports(ctx, c.Server, step.code, "smoke"), reports(ctx, c.Server, 0, "node", "show", node.Name))
+		})
+	}
 }

@@ -50,11 +50,20 @@ func (nc nodeCommands) nodeList() *cobra.Command {
 			if err != nil {
 				return cn.Check(err)
 			}
+			for _, n := range all {
+				for _, p := range n.Problems {
+					_, _ = fmt.Fprintf(nc.Err, "warning: node %s: %s\n", n.Name, problemText(p))
+				}
+			}
 			return nc.Print(all, func(w io.Writer) { nodeTable(w, all, showLabels) })
 		},
 	}
 	c.Flags().BoolVar(&showLabels, "show-labels", false, "add a column with all labels")
 	return c
+}
+
+func problemText(p client.HostProblem) string {
+	return command.OneLine(p.Detail + "; on its host, run: " + p.Remedy)
 }
 
 func nodeTable(w io.Writer, all []client.Node, showLabels bool) {
@@ -202,6 +211,9 @@ func (nc nodeCommands) printNode(n client.Node) error {
 		command.Row(w, "vms", fmt.Sprintf("%d, running with %s of memory (limit %s)", n.VMs, command.Size(n.VMMemoryBytes), command.Size(cmp.Or(n.VMMemoryLimitBytes, n.Capacity.MemoryBytes))))
 		if n.DiskPressure != "" {
 			command.Row(w, "disk pressure", n.DiskPressure)
+		}
+		for _, p := range n.Problems {
+			command.Row(w, "problem", problemText(p))
 		}
 		command.Row(w, "host", command.CPUs(n.Machine.MilliCPU)+" cores, "+command.Size(n.Machine.MemoryBytes)+" of memory, "+command.Size(n.Machine.DiskBytes)+" of disk")
 		if n.ClockAheadSeconds != 0 {

@@ -134,6 +134,7 @@ func (w *worker) smoke(ctx context.Context) (installer.Response, error) {
 	if err != nil || preflight.Worst(found) == preflight.LevelFail {
 		return installer.Response{Findings: found}, err
 	}
+	found = smoke.WithProblems(ctx, cn, found, preflight.LevelWarn) // like the checks before the installation
 	if len(w.cfg.StorageClasses) > 0 {
 		var classes []preflight.Finding
 		classes, err = smoke.Storage(ctx, cn, w.progress)

@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
 )
 
@@ -81,6 +82,8 @@ type Config struct {
 	MemoryPressure func() bool
 	// DiskPressure returns why the node rejects new sandboxes for lack of disk space, or "" if it has enough. Default: always "".
 	DiskPressure func() string
+	// Problems returns the known problems of the host, without blocking. It may be nil.
+	Problems func() []*agentv1.HostProblem
 	// UsedDisk returns the used fraction of the node's disk. Default: that of ScratchDir, with GrowableBytes as free space.
 	UsedDisk func() float64
 	// SinceBoot returns the host's boot ID and monotonic clock. Default: read from the kernel.

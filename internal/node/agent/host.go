@@ -155,6 +155,9 @@ func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.now())
 	out.DiskPressure = a.cfg.DiskPressure()
 	out.LowDisk = isLowDisk(out.GetUsedDisk(), out.GetDiskPressure())
+	if a.cfg.Problems != nil {
+		out.Problems = a.cfg.Problems()
+	}
 	return out
 }
 

@@ -55,6 +55,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.CreateSandboxRequest]():      "CreateSandbox",
 	reflect.TypeFor[client.CreateSnapshotRequest]():     "CreateSnapshot",
 	reflect.TypeFor[client.BuiltinTemplate]():           "BuiltinTemplate",
+	reflect.TypeFor[client.HostProblem]():               "HostProblem",
 	reflect.TypeFor[client.InstallTemplateRequest]():    "InstallTemplate",
 	reflect.TypeFor[client.CreateTemplateRequest]():     "CreateTemplate",
 	reflect.TypeFor[client.CreateJoinTokenRequest]():    "CreateToken",

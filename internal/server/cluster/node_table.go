@@ -34,6 +34,8 @@ type Node struct {
 	UsedDisk   float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
+	// Problems are what the node's checks of its host have found.
+	Problems []HostProblem
 	// ClockAhead is how far the node's clock is ahead of the server's. It is 0 if the skew is harmless.
 	ClockAhead time.Duration
 	// Drain is the progress of the node's drain, or nil if there is none.
@@ -90,20 +92,29 @@ type Load struct {
 	UsedDisk   float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
+	// Problems are what the node's checks of its host have found.
+	Problems []HostProblem
 	// LowDisk means that the node would evict unused images.
 	LowDisk bool
 }
+
+// HostProblem is a condition of a node's host that impairs its sandboxes.
+type HostProblem struct{ Check, Detail, Remedy string }
 
 // loadFromWire converts a load. It uses capacity if w has none.
 func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 	if w.GetCapacity() != nil {
 		capacity = wire.ResourcesFromWire(w.GetCapacity())
 	}
+	var problems []HostProblem
+	for _, p := range w.GetProblems() {
+		problems = append(problems, HostProblem{Check: p.GetCheck(), Detail: p.GetDetail(), Remedy: p.GetRemedy()})
+	}
 	return Load{
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
-		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(),
+		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems,
 	}
 }
 

@@ -3901,6 +3901,13 @@ export interface components {
             /** @description The participant has not joined, and receives the file on joining. */
             pending?: boolean;
         };
+        /** @description A condition of a node's host that impairs its sandboxes. */
+        HostProblem: {
+            /** @description The name of the check in `cloister doctor`. */
+            check: string;
+            detail: string;
+            remedy: string;
+        };
         /** @description A request to build a built-in template. */
         InstallTemplate: {
             /** @description Ignore the step cache. */
@@ -4122,6 +4129,8 @@ export interface components {
             own_labels?: {
                 [key: string]: string;
             };
+            /** @description What the node's periodic checks of its host have found. The node still receives sandboxes. */
+            problems?: components["schemas"]["HostProblem"][];
             /** Format: date-time */
             registered_at: string;
             sandboxes: number;

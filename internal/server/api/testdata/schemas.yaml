@@ -480,6 +480,10 @@ HandOutResult:
   pending: The participant has not joined, and receives the file on joining.
   error: Absent if the participant received the file, or will.
 
+HostProblem:
+  _: A condition of a node's host that impairs its sandboxes.
+  check: The name of the check in `cloister doctor`.
+
 InstallTemplate:
   _: A request to build a built-in template.
   options: Optional parts to include.
@@ -581,6 +585,7 @@ Node:
   failures: Number of recent failures that the scheduler counts against the node.
   used_cpu: CPU utilization of the host, 0 to 1.
   disk_pressure: Set if the node rejects new sandboxes for lack of disk space. Gives the reason.
+  problems: What the node's periodic checks of its host have found. The node still receives sandboxes.
   clock_ahead_seconds: How far the node's clock is ahead of the server's; negative if it is behind. Absent if the skew is harmless.
   address: The address at which other members reach the node. Absent if it is only reachable over its connection to the server.
   vms: Number of VMs whose disks are on the node.

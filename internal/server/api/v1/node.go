@@ -179,7 +179,8 @@ func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
 		OwnLabels: n.Settings.Labels, Cordoned: n.Settings.Cordoned, CordonReason: n.Settings.Reason, Failures: n.Failures,
 		Taints: each(n.Settings.Taints, taintToWire), UsedCPU: n.UsedCPU, UsedMemory: n.UsedMemory, UsedDisk: n.UsedDisk,
 		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(),
-		Address: n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
+		Problems: each(n.Problems, func(p cluster.HostProblem) client.HostProblem { return client.HostProblem(p) }),
+		Address:  n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
 		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit,
 	}
 	if w.Engines == nil {

@@ -7834,7 +7834,9 @@ type Load struct {
 	// Why the node accepts no new sandboxes for lack of disk space; empty while enough is free.
 	DiskPressure string `protobuf:"bytes,9,opt,name=disk_pressure,json=diskPressure,proto3" json:"disk_pressure,omitempty"`
 	// The node would evict unused images. Nodes before 0.3 never set it.
-	LowDisk       bool `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
+	LowDisk bool `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
+	// Nodes before 0.4 send none.
+	Problems      []*HostProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7937,6 +7939,75 @@ func (x *Load) GetLowDisk() bool {
 		return x.LowDisk
 	}
 	return false
+}
+
+func (x *Load) GetProblems() []*HostProblem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+// HostProblem is a condition of a node's host that impairs its sandboxes.
+type HostProblem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the check in `cloister doctor`.
+	Check         string `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`
+	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	Remedy        string `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostProblem) Reset() {
+	*x = HostProblem{}
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostProblem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostProblem) ProtoMessage() {}
+
+func (x *HostProblem) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
+func (*HostProblem) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+}
+
+func (x *HostProblem) GetCheck() string {
+	if x != nil {
+		return x.Check
+	}
+	return ""
+}
+
+func (x *HostProblem) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *HostProblem) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
 }
 
 var File_agent_v1_agent_proto protoreflect.FileDescriptor
@@ -8600,7 +8671,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\",\n" +
 	"\x16RemoveImageCopyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17RemoveImageCopyResponse\"\xd1\x02\n" +
+	"\x17RemoveImageCopyResponse\"\x84\x03\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -8613,7 +8684,12 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tused_disk\x18\b \x01(\x01R\busedDisk\x12#\n" +
 	"\rdisk_pressure\x18\t \x01(\tR\fdiskPressure\x12\x19\n" +
 	"\blow_disk\x18\n" +
-	" \x01(\bR\alowDisk*h\n" +
+	" \x01(\bR\alowDisk\x121\n" +
+	"\bproblems\x18\v \x03(\v2\x15.agent.v1.HostProblemR\bproblems\"S\n" +
+	"\vHostProblem\x12\x14\n" +
+	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedy*h\n" +
 	"\x0eCheckpointKind\x12\x1f\n" +
 	"\x1bCHECKPOINT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CHECKPOINT_KIND_MEMORY\x10\x01\x12\x19\n" +
@@ -8701,7 +8777,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
 	(State)(0),                           // 1: agent.v1.State
@@ -8821,29 +8897,30 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*RemoveImageCopyRequest)(nil),       // 115: agent.v1.RemoveImageCopyRequest
 	(*RemoveImageCopyResponse)(nil),      // 116: agent.v1.RemoveImageCopyResponse
 	(*Load)(nil),                         // 117: agent.v1.Load
-	nil,                                  // 118: agent.v1.Storage.ParametersEntry
-	nil,                                  // 119: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 120: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 121: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 122: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 123: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 124: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 125: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 126: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 127: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 128: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 129: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 130: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 131: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 132: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 133: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 134: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 135: google.protobuf.Duration
+	(*HostProblem)(nil),                  // 118: agent.v1.HostProblem
+	nil,                                  // 119: agent.v1.Storage.ParametersEntry
+	nil,                                  // 120: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 121: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 122: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 123: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 124: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 125: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 126: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 127: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 128: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 129: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 130: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 131: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 132: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 133: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 134: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 135: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 136: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	134, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	135, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	135, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	136, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -8852,30 +8929,30 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	118, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	119, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	134, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	135, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	135, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	136, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	119, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	120, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	120, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	121, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	135, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	135, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	135, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	136, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	136, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	136, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
 	117, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	121, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	122, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
 	117, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
 	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
@@ -8885,13 +8962,13 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	117, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
 	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
 	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	134, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	135, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	122, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	123, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
 	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
 	117, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	135, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	136, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
 	117, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
@@ -8901,64 +8978,64 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
 	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	123, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	124, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	124, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	125, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
 	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
 	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	125, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	134, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	134, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	134, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	126, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	135, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	135, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	135, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	134, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	135, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	135, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	135, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	136, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	136, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
 	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
 	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	126, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	127, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	135, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	127, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	128, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	136, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
 	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	128, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	129, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
 	117, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
 	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	135, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	136, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
 	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	130, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
 	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
 	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
 	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	134, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	134, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	135, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	135, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
 	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	134, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	134, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	134, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	135, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	135, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	135, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
 	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	134, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	134, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	130, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	135, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	135, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	131, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
 	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
 	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
 	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	131, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	132, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
 	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	132, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	135, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	133, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	136, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
 	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
@@ -8967,104 +9044,105 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
 	106, // 124: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
 	31,  // 125: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	133, // 126: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	134, // 126: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
 	70,  // 127: agent.v1.Load.capacity:type_name -> agent.v1.Resources
 	70,  // 128: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	74,  // 129: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 130: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 131: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 132: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 133: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 134: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 135: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 136: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 137: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 138: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 139: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 140: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 141: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 142: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 143: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 144: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	104, // 145: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	107, // 146: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	109, // 147: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	111, // 148: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	113, // 149: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	115, // 150: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	68,  // 151: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 152: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 153: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 154: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 155: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 156: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 157: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 158: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 159: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 160: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 161: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 162: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 163: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 164: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 165: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 166: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 167: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 168: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 169: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 170: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 171: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 172: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 173: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 174: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 175: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 176: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 177: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 178: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 179: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 180: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 181: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 182: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 183: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 184: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 185: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 186: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 187: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 188: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 189: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	105, // 190: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	108, // 191: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	110, // 192: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	112, // 193: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	114, // 194: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	116, // 195: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	69,  // 196: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 197: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 198: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 199: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 200: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 201: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 202: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 203: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 204: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 205: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 206: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 207: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 208: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 209: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 210: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 211: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 212: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 213: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 214: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 215: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 216: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 217: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 218: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	174, // [174:219] is the sub-list for method output_type
-	129, // [129:174] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	118, // 129: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	74,  // 130: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	76,  // 131: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	78,  // 132: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	80,  // 133: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	82,  // 134: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	84,  // 135: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	88,  // 136: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	86,  // 137: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	91,  // 138: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	94,  // 139: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	97,  // 140: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	100, // 141: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	61,  // 142: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	63,  // 143: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	65,  // 144: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	102, // 145: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	104, // 146: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	107, // 147: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	109, // 148: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	111, // 149: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	113, // 150: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	115, // 151: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	68,  // 152: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	51,  // 153: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	53,  // 154: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	55,  // 155: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	57,  // 156: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	59,  // 157: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	32,  // 158: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	34,  // 159: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	37,  // 160: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	39,  // 161: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	41,  // 162: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	43,  // 163: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	45,  // 164: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	47,  // 165: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	16,  // 166: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	18,  // 167: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	20,  // 168: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	22,  // 169: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	24,  // 170: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	26,  // 171: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	28,  // 172: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	6,   // 173: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	3,   // 174: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	75,  // 175: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	77,  // 176: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	79,  // 177: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	81,  // 178: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	83,  // 179: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	85,  // 180: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	90,  // 181: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	87,  // 182: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	93,  // 183: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	96,  // 184: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	99,  // 185: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	101, // 186: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	62,  // 187: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	64,  // 188: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	66,  // 189: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	103, // 190: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	105, // 191: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	108, // 192: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	110, // 193: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	112, // 194: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	114, // 195: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	116, // 196: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	69,  // 197: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	52,  // 198: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	54,  // 199: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	56,  // 200: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	58,  // 201: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	60,  // 202: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	33,  // 203: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	35,  // 204: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	38,  // 205: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	40,  // 206: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	42,  // 207: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	44,  // 208: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	46,  // 209: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	48,  // 210: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	17,  // 211: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	19,  // 212: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	21,  // 213: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	23,  // 214: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	25,  // 215: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	27,  // 216: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	29,  // 217: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	11,  // 218: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	4,   // 219: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	175, // [175:220] is the sub-list for method output_type
+	130, // [130:175] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -9079,7 +9157,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   131,
+			NumMessages:   132,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,70 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+)
+
+// A node checks its host less often if that would take more than 1% of the time, as with the large rulesets of Kubernetes.
+const (
+	minHostCheckInterval = 5 * time.Second
+	maxHostCheckInterval = 30 * time.Second
+)
+
+// hostWatch tracks the problems of a node's host.
+type hostWatch struct {
+	guests netip.Prefix
+	log    *slog.Logger
+
+	mu    sync.Mutex
+	found []client.HostProblem
+}
+
+// run checks the host until ctx is done, and logs each new problem.
+func (w *hostWatch) run(ctx context.Context) {
+	for {
+		began := time.Now()
+		found := w.check(ctx)
+		w.mu.Lock()
+		before := w.found
+		w.found = found
+		w.mu.Unlock()
+		for _, p := range found {
+			if !slices.Contains(before, p) {
+				w.log.WarnContext(ctx, "a host check failed", slog.String("check", p.Check), slog.String("detail", p.Detail), slog.String("remedy", p.Remedy))
+			}
+		}
+		if !retry.Wait(ctx, min(max(100*time.Since(began), minHostCheckInterval), maxHostCheckInterval)) {
+			return
+		}
+	}
+}
+
+// check returns the current problems.
+func (w *hostWatch) check(ctx context.Context) (found []client.HostProblem) {
+	for _, f := range preflight.Problems(ctx, w.guests) {
+		found = append(found, client.HostProblem{Check: f.Check, Detail: f.Detail, Remedy: f.Remedy})
+	}
+	return found
+}
+
+// last returns the problems that run has found, for the node's reports.
+func (w *hostWatch) last() (found []*agentv1.HostProblem) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range w.found {
+		// The name of a foreign table may be invalid UTF-8, with which the whole report would fail.
+		found = append(found, &agentv1.HostProblem{Check: p.Check, Detail: strings.ToValidUTF8(p.Detail, "?"), Remedy: strings.ToValidUTF8(p.Remedy, "?")})
+	}
+	return found
+}

@@ -1,0 +1,55 @@
+package preflight
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+)
+
+// Problems returns what currently stops the packets of a running node's sandboxes. It only reads, so a node can call it periodically.
+func Problems(ctx context.Context, guests netip.Prefix) []Finding {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	out := slices.DeleteFunc(checkForwarding(ctx, Settings{NodeRuns: true}), func(f Finding) bool { return f.Level == LevelOK })
+	link := defaultLink()
+	if link == "" {
+		return out
+	}
+	walls, _ := gatherFirewalls() // Run reports the error
+	if legacy := gatherLegacy(ctx); legacy != nil {
+		walls = append(walls, legacy)
+	}
+	return append(out, evalOutbound(walls, guests, link, gatherBootRules())...)
+}
+
+// defaultLink returns the interface that leads to the internet, or "" on an offline host.
+func defaultLink() string {
+	routes, err := netlink.RouteGet(net.IPv4(192, 0, 2, 1)) // reserved for documentation, so it has no route of its own
+	if err != nil || len(routes) == 0 {
+		return ""
+	}
+	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return ""
+	}
+	return link.Attrs().Name
+}
+
+// evalOutbound reports the firewalls that certainly drop the sandboxes' connections through a link. Unlike evalFirewalls, it assumes that a
+// rule which it cannot evaluate accepts them.
+func evalOutbound(walls []*firewall, guests netip.Prefix, link string, boot bootRules) []Finding {
+	f := guestFlows(guests)[0]
+	request, reply := f.packets[0].with(fieldOut, linkName(link)), f.packets[1].with(fieldIn, linkName(link))
+	var out []Finding
+	for _, w := range walls {
+		for _, c := range w.base {
+			if c.hook == f.hook && (w.drops(c, request, true) || w.drops(c, reply, true)) {
+				out = append(out, fail("firewall", w.describe()+" drops forwarded packets: sandboxes cannot reach the internet", w.remedy(c, f, boot)))
+			}
+		}
+	}
+	return out
+}

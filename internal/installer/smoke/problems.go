@@ -1,0 +1,31 @@
+package smoke
+
+import (
+	"context"
+	"slices"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
+)
+
+// WithProblems adds the problems of the nodes' hosts to the result of Run, at the given level. They replace a node's passed test, whose
+// packets never leave the cluster.
+func WithProblems(ctx context.Context, cn *clientconn.Conn, found []preflight.Finding, level preflight.Level) []preflight.Finding {
+	nodes, _ := RetryBusy(ctx, cn.API.ListNodes) // a proxy has none, and Run has reported other errors
+	var own client.LocalHost
+	if cn.Local {
+		own, _ = cn.API.GetLocalHost(ctx) // after an error, the node's last report applies
+	}
+	for _, n := range slices.DeleteFunc(nodes, func(n client.Node) bool { return isDown(n) || n.Cordoned }) {
+		if n.ID == own.NodeID {
+			n.Problems = own.Problems
+		}
+		check := "node " + n.Name
+		for _, p := range n.Problems {
+			found = slices.DeleteFunc(found, func(f preflight.Finding) bool { return f.Check == check && f.Level == preflight.LevelOK })
+			found = append(found, preflight.Finding{Check: check, Level: level, Detail: p.Detail, Remedy: p.Remedy})
+		}
+	}
+	return found
+}
