@@ -110,6 +110,13 @@ func transport(socket string) *http.Transport {
 	return t
 }
 
+// WithTransport returns a client that sends its requests with t, such as a [NewTransport] that trusts a private CA.
+func (c *Client) WithTransport(t http.RoundTripper) *Client {
+	next := *c
+	next.http = &http.Client{Transport: t}
+	return &next
+}
+
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 

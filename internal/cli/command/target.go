@@ -29,6 +29,8 @@ type Target struct {
 	KeyVariable string
 	// PreferKey makes root use a key from the environment instead of the socket.
 	PreferKey bool
+	// CAFile has additional CAs to trust. It may be empty.
+	CAFile string
 	// environURL is the API URL from the environment.
 	environURL string
 	// conns lists the connections that Close closes.
@@ -45,7 +47,7 @@ func (t *Target) Close() {
 func (t *Target) flags(c *cobra.Command, environ []string) {
 	env := config.ClientFromEnvironment(environ)
 	f := c.PersistentFlags()
-	t.LoginFile = loginFileOf(environ)
+	t.LoginFile, t.CAFile = loginFileOf(environ), env.CAFile
 	t.Flagged, t.Root, t.domain, t.environURL, t.KeyVariable = f.Changed, mayOpenSocket(env.DataDir), env.Domain, env.APIURL, env.KeyVariable
 	f.StringVar(&t.DataDir, "data-dir", env.DataDir, "data `directory` of the local daemon [CLOISTER_DATA_DIR]")
 	f.StringVar(&t.APIURL, "api-url", env.APIURL, "`URL` of a remote API, or those of several servers with commas between them [CLOISTER_API_URL, E2B_API_URL]")
@@ -97,14 +99,14 @@ func (t *Target) dial() (*clientconn.Conn, error) {
 		return nil, err
 	}
 	if key == "" && base == signedIn.APIURL { // send the token only to the server that issued it
-		c := clientconn.New(base, signedIn.Token, sandboxes)
+		c := clientconn.NewTrusting(t.CAFile, base, signedIn.Token, sandboxes)
 		c.Session = signedIn.User
 		return c, nil
 	}
 	if key == "" {
 		return nil, &UsageError{fmt.Errorf("no API key for %s: run `cloister login`, set E2B_API_KEY or --api-key, or run as root on the daemon's host without a URL", base)}
 	}
-	return clientconn.New(base, key, sandboxes), nil
+	return clientconn.NewTrusting(t.CAFile, base, key, sandboxes), nil
 }
 
 // Address returns the API URL, and the proxy URL if it is known.

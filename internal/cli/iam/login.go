@@ -36,7 +36,7 @@ func (a iamCommands) loginCommand() *cobra.Command {
 			if err := command.CheckURL(base); err != nil {
 				return err
 			}
-			cn := clientconn.New(base, "", "")
+			cn := clientconn.NewTrusting(a.Target.CAFile, base, "", "")
 			defer cn.Close()
 			_, _ = fmt.Fprintf(a.Err, "Signing in at %s\n", base)
 			s, err := a.signInBy(c.Context(), cn, how)
@@ -179,7 +179,7 @@ func (a iamCommands) logoutCommand() *cobra.Command {
 			if !ok {
 				return a.Print(map[string]string{}, func(w io.Writer) { command.Row(w, "not signed in") })
 			}
-			cn := clientconn.New(l.APIURL, l.Token, "")
+			cn := clientconn.NewTrusting(a.Target.CAFile, l.APIURL, l.Token, "")
 			defer cn.Close()
 			err := cn.API.RevokeSession(c.Context(), "", client.CurrentSession)
 			if client.IsUnauthorized(err) {

@@ -20,6 +20,8 @@ type Client struct {
 	Project string
 	// SandboxURL is the base URL of the proxy. If it is empty, the daemon supplies it.
 	SandboxURL string
+	// CAFile is SSL_CERT_FILE, which Go itself ignores on macOS and Windows.
+	CAFile string
 }
 
 // ClientFromEnvironment reads CLOISTER_DATA_DIR, CLOISTER_PROJECT, CLOISTER_API_URL, CLOISTER_API_KEY, CLOISTER_SANDBOX_URL and E2B_DOMAIN.
@@ -40,6 +42,7 @@ func ClientFromEnvironment(environ []string) Client {
 		SandboxURL: first("CLOISTER_SANDBOX_URL", "E2B_SANDBOX_URL"),
 		Domain:     first("E2B_DOMAIN"),
 		Project:    first("CLOISTER_PROJECT"),
+		CAFile:     first("SSL_CERT_FILE"),
 	}
 	for _, name := range []string{"E2B_API_KEY", "CLOISTER_API_KEY"} { // the second takes precedence
 		if env[name] != "" {

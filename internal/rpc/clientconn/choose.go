@@ -6,8 +6,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/cloister-dev/cloister/client"
 )
 
 // chooseTimeout limits the search for a ready server.
@@ -23,14 +21,13 @@ func SplitURLs(list string) []string {
 }
 
 // choose returns the server of a comma-separated list that is the first to report that it is ready. If none does, it returns the first URL.
-func choose(list string) string {
+func choose(list string, transport *http.Transport) string {
 	all := SplitURLs(list)
 	if len(all) == 1 {
 		return all[0]
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), chooseTimeout)
 	defer cancel()
-	transport := client.NewTransport()
 	defer transport.CloseIdleConnections()
 	var (
 		probes sync.WaitGroup

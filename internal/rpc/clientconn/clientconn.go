@@ -6,6 +6,7 @@ package clientconn
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 
@@ -43,10 +45,22 @@ type Conn struct {
 
 // New returns a connection to the daemon at base, authenticated with an API key. sandboxes is the proxy's URL; if it is empty, the daemon
 // is queried for it. If base lists several servers, New probes them and uses one that is ready.
-func New(base, key, sandboxes string) *Conn {
-	base = choose(base)
-	hc := &http.Client{Transport: client.NewTransport()}
-	return &Conn{API: client.New(base, key), where: base, start: "cloister up", http: hc, base: base, proxy: sandboxes}
+func New(base, key, sandboxes string) *Conn { return NewTrusting("", base, key, sandboxes) }
+
+// NewTrusting is like New, but also trusts the CAs in a PEM file. Like Go on Linux, it ignores a file that it cannot read.
+func NewTrusting(caFile, base, key, sandboxes string) *Conn {
+	transport := client.NewTransport()
+	if text, err := os.ReadFile(caFile); err == nil { //nolint:gosec // the user's own file
+		roots, err := x509.SystemCertPool()
+		if err != nil {
+			roots = x509.NewCertPool()
+		}
+		roots.AppendCertsFromPEM(text)
+		transport.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+	}
+	base = choose(base, transport.Clone())
+	hc := &http.Client{Transport: transport.Clone()}
+	return &Conn{API: client.New(base, key).WithTransport(transport), where: base, start: "cloister up", http: hc, base: base, proxy: sandboxes}
 }
 
 // NewLocal returns a connection over a local Unix socket. start is the command that starts that daemon.
