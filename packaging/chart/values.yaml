@@ -10,6 +10,8 @@ image:
 domain: ""
 # The DNS suffix of the Kubernetes cluster.
 clusterDomain: cluster.local
+# Omit the user and group IDs of unprivileged pods, as OpenShift requires.
+platformAssignsIDs: false
 
 # Settings for all pods, such as {max-timeout: 48h}. See docs/reference/config.md. Each role below has its own too.
 settings: {}

@@ -44,6 +44,16 @@ func TestChartRenders(t *testing.T) {
 	}
 }
 
+func TestChartOmitsIDs(t *testing.T) {
+	fixedID := regexp.MustCompile(`(runAsUser|runAsGroup|fsGroup): [1-9]`)
+	for _, omit := range []bool{false, true} {
+		out := run(t, tool(t, "helm"), "template", chartDir, "--set", fmt.Sprint("platformAssignsIDs=", omit))
+		if fixedID.MatchString(out) == omit || !strings.Contains(out, "runAsNonRoot: true") {
+			t.Errorf("platformAssignsIDs=%t: got %q, or pods may run as root", omit, fixedID.FindAllString(out, -1))
+		}
+	}
+}
+
 func TestChartRejectsInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"server.replicas=2": "replicas", "servers.replicas=3": "servers", "ingress.enabled=true": "needs the value domain", "tls.secretName=a": "needs the value domain",

@@ -64,9 +64,11 @@ dnsPolicy: ClusterFirstWithHostNet
 {{- else }}
 securityContext:
   runAsNonRoot: true
+  {{- if not $.Values.platformAssignsIDs }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 {{- end }}
