@@ -30,6 +30,8 @@ import (
 type Issuer struct {
 	// CheckInterval is how often it checks whether a renewal is due.
 	CheckInterval time.Duration
+	// DNSPort is the port of the zone's authoritative servers.
+	DNSPort string
 
 	cfg   *config.Config
 	docs  Documents
@@ -41,7 +43,7 @@ type Issuer struct {
 
 // NewIssuer returns an issuer for valid settings.
 func NewIssuer(cfg *config.Config, docs Documents, log *slog.Logger) (*Issuer, error) {
-	i := &Issuer{CheckInterval: certmagic.DefaultRenewCheckInterval, cfg: cfg, docs: docs, log: log}
+	i := &Issuer{CheckInterval: certmagic.DefaultRenewCheckInterval, DNSPort: "53", cfg: cfg, docs: docs, log: log}
 	if cfg.ACMECAFile == "" {
 		return i, nil
 	}
@@ -89,8 +91,9 @@ func (i *Issuer) newManager(ctx context.Context) (*certmagic.Cache, *certmagic.C
 	issuer := certmagic.ACMEIssuer{CA: i.cfg.ACMEDirectory, Email: i.cfg.ACMEEmail, Agreed: true, TrustedRoots: i.roots, DNS01Solver: ownServers{i}, Logger: log}
 	issuer.HTTPProxy = envproxy.For
 	if provider := providerOf(i.cfg); provider != nil {
-		provider = followAliases(provider, certmagic.RecursiveNameservers(i.cfg.ACMEResolvers))
-		issuer.DNS01Solver = &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{DNSProvider: provider, Resolvers: i.cfg.ACMEResolvers, Logger: log}}
+		resolvers := certmagic.RecursiveNameservers(i.cfg.ACMEResolvers)
+		solver := &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{DNSProvider: followAliases(provider, resolvers), Resolvers: i.cfg.ACMEResolvers, Logger: log}}
+		issuer.DNS01Solver = externalServers{solver, resolvers, i.DNSPort}
 	}
 	magic.Issuers = []certmagic.Issuer{certmagic.NewACMEIssuer(magic, issuer)}
 	return cache, magic

@@ -102,6 +102,7 @@ func (c *cluster) startCA(resolver string, lifetime time.Duration) (stop func())
 func (c *cluster) lead() (stop func()) {
 	issuer := must(acme.NewIssuer(c.cfg, c.docs, c.log))
 	issuer.CheckInterval = time.Second
+	_, issuer.DNSPort, _ = net.SplitHostPort(c.cfg.ACMEDNSServer)
 	return c.start(issuer.Run)
 }
 
@@ -188,4 +189,15 @@ func TestExternalDNSServer(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestResolverCachesWildcard uses a resolver that never sees the TXT record, as if it had cached the wildcard's CNAME record for its name.
+func TestResolverCachesWildcard(t *testing.T) {
+	t.Parallel()
+	wildcard := map[string]string{"*." + domain + ".": "balancer.cloud.test."}
+	c, z, stale := newCluster(t), startZone(t, wildcard), startZone(t, wildcard)
+	c.startCA(z.addr, 24*time.Hour)
+	c.cfg.ACMEDNSServer, c.cfg.ACMEDNSKey, c.cfg.ACMEResolvers = z.addr, "hmac-sha256:acme:"+keySecret, []string{stale.addr}
+	c.lead()
+	c.awaitCertificate("")
 }

@@ -71,6 +71,10 @@ func (z zone) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 		m.SetTsig("acme.", dns.HmacSHA256, 300, time.Now().Unix())
 	case asked.Qtype == dns.TypeSOA && apex:
 		m.Answer = []dns.RR{must(dns.NewRR(asked.Name + " SOA ns.example.test. root.example.test. 1 1 1 1 1"))}
+	case asked.Qtype == dns.TypeNS && apex:
+		m.Answer = []dns.RR{must(dns.NewRR(asked.Name + " NS ns.example.test."))}
+	case asked.Qtype == dns.TypeA && asked.Name == "ns.example.test.":
+		m.Answer = []dns.RR{must(dns.NewRR(asked.Name + " A 127.0.0.1"))}
 	case asked.Qtype == dns.TypeTXT && err == nil:
 		m.Answer = append(m.Answer, must(dns.NewRR(asked.Name+` TXT "`+strings.TrimSpace(string(text))+`"`)))
 	}
