@@ -52,7 +52,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Servers.FenceRoutes(ctl.Routing.NodeRoute)}
 	s.clients.links.Store(c.links)
 	promauto.With(s.metrics).NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "cloister_listed_proxies_missing", Help: "Number of proxies in the proxies setting that are not reporting. No sandbox is treated as idle while this is above 0.",
+		Name: "cloister_listed_proxies_missing", Help: "Number of proxies in the proxies setting that are not reporting. Each suspends idle timeouts for up to an hour.",
 	}, func() float64 { return float64(ctl.Routing.ProxiesMissing()) })
 	return nil
 }

@@ -41,6 +41,8 @@ type proxyState struct {
 	online bool
 	// listed means that this server dials the proxy and it has not left, so its reports are required.
 	listed bool
+	// reached is when the server last connected to a listed proxy.
+	reached time.Time
 	// lastReport is when the last report arrived. asOf is when its collection started, if known. Both are zero before the first report.
 	lastReport, asOf time.Time
 	sequence         int64
@@ -69,7 +71,9 @@ func newActivity(now time.Time, all bool, listed []string) *Activity {
 }
 
 // expected reports whether activity is incomplete without this proxy's reports.
-func (p *proxyState) expected() bool { return p.online || p.listed }
+func (p *proxyState) expected() bool {
+	return p.online || p.listed && min(time.Since(p.reached), time.Since(p.lastReport)) <= listedWait
+}
 
 // Loaded records that all online proxies are known.
 func (a *Activity) Loaded() {
@@ -191,9 +195,7 @@ func (a *Activity) of(id types.SandboxID, now time.Time) (open int, last time.Ti
 		}
 		complete = complete && (heard || !p.expected())
 	}
-	for _, l := range a.listed {
-		complete = complete && l.upToDate(a, now)
-	}
+	complete = complete && !a.awaitsFirstContact(now)
 	if own := a.own[id]; own.Last.After(last) {
 		return open + own.Open, own.Last, complete
 	}
@@ -286,8 +288,5 @@ func (a *Activity) AllSince(moment time.Time, table string, version int64) (loca
 			all = false
 		}
 	}
-	for _, l := range a.listed {
-		all = all && (l.id != "" || l.left)
-	}
-	return local, local && all
+	return local, local && all && !a.awaitsFirstContact(time.Now())
 }

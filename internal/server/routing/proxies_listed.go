@@ -5,8 +5,12 @@ import (
 	"time"
 )
 
+// listedWait is how long a listed proxy may be silent before the server assumes that it carries no traffic. It is long because the proxy may
+// only be cut off from the server, and an idle timeout can kill a sandbox.
+const listedWait = ReportWithin + time.Hour
+
 // listedProxy is a proxy that the server dials because its settings list it. It has no lease whose expiry would show that it is gone, so no
-// sandbox counts as idle while its reports are missing, however long that takes.
+// sandbox counts as idle while its reports are missing, up to listedWait.
 type listedProxy struct {
 	address string
 	// id is the ID of the proxy that responded at the address, or empty if none has.
@@ -37,7 +41,13 @@ func (rt *Router) ProxyReached(address, id string) {
 		l.id = id
 	}
 	a.listed[i].left = false
-	a.ofLocked(id).listed = true
+	p := a.ofLocked(id)
+	p.listed, p.reached = true, time.Now()
+}
+
+// awaitsFirstContact reports whether the server still waits for a listed proxy that it has never reached. It requires a.mu.
+func (a *Activity) awaitsFirstContact(now time.Time) bool {
+	return now.Sub(a.started) <= listedWait && slices.ContainsFunc(a.listed, func(l *listedProxy) bool { return l.id == "" && !l.left })
 }
 
 // ProxiesMissing returns the number of dialed proxies whose reports are overdue.

@@ -15,7 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
-// TestListedProxies checks that no sandbox counts as idle while a dialed proxy is not reporting, however long that lasts.
+// TestListedProxies checks that no sandbox counts as idle while a dialed proxy is not reporting, for an hour.
 func TestListedProxies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, func(cfg *server.Config) {
@@ -54,6 +54,31 @@ func TestListedProxies(t *testing.T) {
 		c.Routing.ProxyReached("edge-1:3005", "qqqqqq")
 		servertest.ReportActivity(t, c, 1, true)
 		expect("another machine at its address", routing.ProxyUnreachable, 0, false)
+	})
+}
+
+func TestDeadListedProxyIsNotAwaitedForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) {
+			cfg.Presences, cfg.DialedProxies = servertest.NewPresences(), []string{"edge-1:3005"}
+		}).Server
+		servertest.RunServer(t, c)
+		for _, when := range []string{"never reached", "died with an open request", "died again"} {
+			servertest.Sleep(59 * time.Minute)
+			if _, _, complete := c.Routing.Activity("i1"); complete {
+				t.Errorf("%s: the server did not wait", when)
+			}
+			servertest.Sleep(2 * time.Minute)
+			open, _, complete := c.Routing.Activity("i1")
+			if _, all := c.Routing.Usage.AllSince(time.Now(), "", 0); open != 0 || !complete || !all {
+				t.Errorf("%s: %d open, complete %t, all reported %t; want an idle sandbox", when, open, complete, all)
+			}
+			if p := onlyProxy(t, c); p.State != routing.ProxyUnreachable || c.Routing.ProxiesMissing() != 1 {
+				t.Errorf("%s: %+v; want it to remain unreachable", when, p)
+			}
+			c.Routing.ProxyReached("edge-1:3005", "pppppp")
+			servertest.ReportActivity(t, c, 1, true, used("i1", 1, time.Now()))
+		}
 	})
 }
 

@@ -79,7 +79,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A listed proxy is unreachable, which suspends idle timeouts. Run `cloister proxy ls`."
+          summary: "A listed proxy is unreachable, which suspends idle timeouts for an hour. Run `cloister proxy ls`."
       - alert: CloisterCertificateExpires
         expr: cloister_acme_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 30m
