@@ -100,7 +100,7 @@ func Run(ctx context.Context, s Settings) []Finding {
 	checks := []func(context.Context, Settings) []Finding{
 		checkKernel, checkEnvironment, checkPrivileges, checkNamespaces, checkEngine, checkCgroups,
 		checkMemory, checkDirectories, checkDisk, checkStorage, checkLimits,
-		checkNftables, checkForwarding, checkFirewalls, checkRange, checkResolvers, checkNames, checkListeners, checkCertificate, checkSecrets,
+		checkNftables, checkForwarding, checkFirewalls, checkSavedRules, checkRange, checkResolvers, checkNames, checkListeners, checkCertificate, checkSecrets,
 		checkClock, checkTools, checkClients, checkDevices,
 	}
 	var out []Finding
