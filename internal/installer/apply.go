@@ -68,6 +68,9 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 			work[v.host.Name] = &HostPlan{}
 		}
 	}
+	if err := in.backUp(ctx, &p); err != nil {
+		return Outcome{Hosts: in.results(&p), Stopped: err.Error()}
+	}
 	server, usable := in.contact, in.healthy(in.contact)
 	isNode := func(m Member) bool { return m.Role == RoleNode }
 	failed := in.applyServers(ctx, work, slices.DeleteFunc(slices.Clone(p.Gone), isNode), &out)
@@ -87,14 +90,18 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 		in.removeMembers(ctx, slices.DeleteFunc(slices.Clone(p.Gone), func(m Member) bool { return !isNode(m) }), &out)
 	}
 	in.shareRoster(ctx, &p)
+	out.Hosts, out.Ports = in.results(&p), append(in.openPorts(), in.nfsPorts()...)
+	return out
+}
+
+func (in *Installer) results(p *Plan) (out []Result) {
 	for _, w := range p.Hosts {
 		r := Result{Host: w.Host, Role: w.Role, Done: w.Steps, Error: in.failed[w.Host]}
 		if r.Error != "" {
 			r.Done = []string{}
 		}
-		out.Hosts = append(out.Hosts, r)
+		out = append(out, r)
 	}
-	out.Ports = append(in.openPorts(), in.nfsPorts()...)
 	return out
 }
 

@@ -44,6 +44,8 @@ type Config struct {
 	Keep bool
 	// HealthTimeout is how long an upgraded host may take to become healthy. 0 means the default.
 	HealthTimeout time.Duration
+	// NoBackup skips the backup before the upgrade of a server.
+	NoBackup bool
 	// Notify receives each host's progress. It may be called concurrently.
 	Notify func(machine, text string)
 }

@@ -19,6 +19,7 @@ const (
 	DoSmoke         = "smoke"
 	DoRemoveMembers = "part"
 	DoLogs          = "logs"
+	DoBackUp        = "back-up"
 	DoCordon        = "cordon"
 	DoUncordon      = "uncordon"
 	DoAwaitQuorum   = "await-quorum"

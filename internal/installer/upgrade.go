@@ -46,6 +46,29 @@ func upgradesOf(plans []HostPlan, facts map[string]*Facts) []Upgrade {
 	return out
 }
 
+// backUp backs up the cluster if the plan upgrades a server. After an error, it fails every host that the plan would change.
+func (in *Installer) backUp(ctx context.Context, p *Plan) error {
+	var server *session
+	for _, u := range p.Upgrades {
+		if v := in.find(u.Host); u.Role == RoleServer && (server == nil || v.facts.Leader) {
+			server = v
+		}
+	}
+	if server == nil || in.cfg.NoBackup {
+		return nil
+	}
+	_, err := server.call(ctx, Request{Do: DoBackUp, Settings: server.settings}, nil)
+	if err == nil {
+		return nil
+	}
+	for _, w := range p.Hosts {
+		if v := in.find(w.Host); len(w.Steps) > 0 && in.healthy(v) {
+			in.fail(v, errors.New("not changed, because the backup failed"))
+		}
+	}
+	return fmt.Errorf("back up server %s: %w; pass --no-backup to upgrade without a backup", server.host.Name, err)
+}
+
 // upgradeBeforePromotion upgrades a node that is to become a server, because only a node can roll back. It returns the remaining steps.
 func (in *Installer) upgradeBeforePromotion(ctx context.Context, v *session, w *HostPlan) (*HostPlan, error) {
 	if !v.upgrade {

@@ -38,6 +38,7 @@ type installFlags struct {
 	offline        bool
 
 	healthTimeout time.Duration
+	noBackup      bool
 }
 
 func (f *installFlags) register(c *cobra.Command) {
@@ -83,6 +84,7 @@ func (ic commands) installCommand() *cobra.Command {
 	c.Flags().BoolVar(&f.offline, "offline", false, "fail before starting if any host would need to download something")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print the plan without changing anything")
 	healthTimeoutFlag(c, &f.healthTimeout)
+	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to before upgrading it")
 	_ = c.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions([]string{modeAllInOne, modeMultiNode}, cobra.ShellCompDirectiveNoFileComp))
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := checkHealthTimeout(f.healthTimeout); err != nil {
@@ -130,7 +132,7 @@ func (ic commands) installer(f *installFlags, check bool) (*installer.Installer,
 	last := make(map[string]string)
 	in, err := installer.New(installer.Config{
 		Inventory: v, Dialer: d, Binary: self, DataDir: config.Default().DataDir, Bundle: given, Ignore: f.ignore, Limit: f.limit, Check: check, Keep: check || f.dryRun,
-		Settings: settings, Complete: func(all map[string]any) { f.complete(all, given) }, Offline: f.offline, Promote: f.yes, HealthTimeout: f.healthTimeout,
+		Settings: settings, Complete: func(all map[string]any) { f.complete(all, given) }, Offline: f.offline, Promote: f.yes, HealthTimeout: f.healthTimeout, NoBackup: f.noBackup,
 		Notify: func(name, text string) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -102,6 +102,8 @@ func (w *worker) dispatch(ctx context.Context) (installer.Response, error) {
 		return w.token(ctx)
 	case installer.DoRevoke:
 		return installer.Response{}, w.revoke(ctx)
+	case installer.DoBackUp:
+		return installer.Response{}, w.backUp(ctx)
 	case installer.DoCordon, installer.DoUncordon:
 		return installer.Response{}, w.cordon(ctx)
 	case installer.DoAwaitQuorum:

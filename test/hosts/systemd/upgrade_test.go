@@ -70,3 +70,22 @@ func TestInstallRollsBackUnits(t *testing.T) {
 	n1.ok("cloister status -o json; grep max-sandboxes /etc/cloister.yaml", next)
 	srv.ok("cloister sandbox exec "+id+" -- uname", "Linux")
 }
+
+func TestInstallBacksUpBeforeUpgrade(t *testing.T) {
+	lab := harness.NewLab(t)
+	srv := newHost(t, lab, "srv")
+	second, _ := harness.Variant(t, lab.Share(), "a")
+	const args = " install --mode all-in-one --yes --config all.yaml"
+	srv.Write("/root/all.yaml", light(lab, asYAML)+"backup-to: /srv/backups\nbackup-interval: 0s\n")
+	srv.Write("/etc/default/cloister", asVariable("backup-passphrase", "correct-horse-battery"))
+	first := lab.Share() + "/cloister"
+	srv.ok(first + args)
+	srv.lacks("/srv/backups/*")
+
+	srv.ok(second+args, "backed up to /srv/backups/cloister-")
+	srv.ok("cloister backup verify /srv/backups/cloister-*")
+
+	srv.fails("rm -r /srv/backups; touch /srv/backups; "+first+args, "not changed, because the backup failed", "--no-backup")
+	srv.ok("cmp /usr/local/bin/cloister " + second)
+	srv.ok(first + args + " --no-backup; cmp /usr/local/bin/cloister " + first)
+}
