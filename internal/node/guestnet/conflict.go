@@ -40,7 +40,11 @@ type claim struct {
 // Conflicts returns the interfaces, routes, DNS servers and other nodes on this host that overlap the prefix. It ignores what belongs to
 // the named node. purpose is the prefix's name in the messages.
 func Conflicts(purpose string, prefix netip.Prefix, name string) ([]Conflict, error) {
-	claims, err := gatherClaims(name)
+	var overrides netip.Prefix
+	if purpose == ForOverlay {
+		overrides = prefix
+	}
+	claims, err := gatherClaims(name, overrides)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +94,7 @@ func freeRange(length int, claims []claim) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-func gatherClaims(name string) ([]claim, error) {
+func gatherClaims(name string, overrides netip.Prefix) ([]claim, error) {
 	nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
@@ -104,7 +108,7 @@ func gatherClaims(name string) ([]claim, error) {
 	if err != nil {
 		return nil, err
 	}
-	routes, err := routeClaims(nl, names, name)
+	routes, err := routeClaims(nl, names, name, overrides)
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +152,8 @@ func addressClaims(nl *netlink.Handle, names map[int]string, own string) ([]clai
 	return out, nil
 }
 
-func routeClaims(nl *netlink.Handle, names map[int]string, own string) ([]claim, error) {
+// routeClaims omits the broader routes over which a route for overrides takes precedence, as it does over the default route.
+func routeClaims(nl *netlink.Handle, names map[int]string, own string, overrides netip.Prefix) ([]claim, error) {
 	routes, err := dump(func() ([]netlink.Route, error) {
 		return nl.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	})
@@ -161,6 +166,9 @@ func routeClaims(nl *netlink.Handle, names map[int]string, own string) ([]claim,
 		link := names[r.LinkIndex]
 		// VPNs use /1 routes to override the default route. Our routes and the local table duplicate other claims.
 		if !ok || p.Bits() <= 1 || r.Table == unix.RT_TABLE_LOCAL || r.Protocol == routeProtocol || r.Protocol == unix.RTPROT_KERNEL || isNodeLink(link, own) {
+			continue
+		}
+		if r.Table == unix.RT_TABLE_MAIN && p.Bits() < overrides.Bits() && p.Overlaps(overrides) { // another table may be consulted first
 			continue
 		}
 		text := "route " + p.String()

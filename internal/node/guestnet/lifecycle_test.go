@@ -278,6 +278,23 @@ func TestOverlap(t *testing.T) {
 	}
 }
 
+func TestOverlayInsideBroaderRoute(t *testing.T) {
+	newLab(t)
+	for _, tc := range []struct {
+		route       string
+		table, want int
+	}{{"10.0.0.0/8", 0, 0}, {"10.0.0.0/8", 52, 1}, {"10.176.0.0/12", 0, 1}, {"10.186.0.0/20", 0, 1}} {
+		p := netip.MustParsePrefix(tc.route)
+		route := &netlink.Route{Dst: ipNet(p.Addr(), p.Bits()), Gw: net.ParseIP(outsideAddr), Table: tc.table}
+		must(t, netlink.RouteAdd(route))
+		got, err := Conflicts(ForOverlay, netip.MustParsePrefix("10.176.0.0/12"), "")
+		must(t, errors.Join(err, netlink.RouteDel(route)))
+		if got = slices.DeleteFunc(got, func(c Conflict) bool { return c.Kind != "route" }); len(got) != tc.want {
+			t.Errorf("%+v: got the conflicts %+v", tc, got)
+		}
+	}
+}
+
 func TestRangeCanChange(t *testing.T) {
 	l := newLab(t)
 	first := l.manager()
