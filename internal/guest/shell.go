@@ -4,7 +4,9 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 // bashPath is the shell that clients run commands with, even if the image lacks it.
@@ -24,7 +26,7 @@ func program(name string, args []string, dir string, env []string) (path string,
 // otherShell finds a substitute for /bin/bash in the search path, and translates the arguments for it.
 func otherShell(args []string, search string) (path string, argv []string, err error) {
 	for _, name := range []string{"bash", "sh", "ash", "busybox"} {
-		if path, err = findProgram(name, "/", []string{"PATH=" + search}); err != nil {
+		if path = findShell(name, search); path == "" {
 			continue
 		}
 		if name == "bash" {
@@ -33,6 +35,22 @@ func otherShell(args []string, search string) (path string, argv []string, err e
 		return path, plainArgs(args), nil
 	}
 	return "", nil, errors.New("the image has no shell: install bash, or at least sh")
+}
+
+// findShell returns the path of a shell, or "". The shell also runs root's commands, so it skips files that another user may have provided.
+func findShell(name, search string) string {
+	for _, dir := range filepath.SplitList(search) {
+		path, err := findProgram(name, "/", []string{"PATH=" + dir})
+		var file syscall.Stat_t
+		if err != nil || syscall.Lstat(path, &file) != nil {
+			continue
+		}
+		parent, err := os.Stat(dir)
+		if err == nil && (parent.Mode()&0o002 == 0 || file.Uid == 0 && file.Mode&0o002 == 0) {
+			return path
+		}
+	}
+	return ""
 }
 
 // plainArgs translates bash arguments into the argv of a POSIX shell. It drops long options, which are specific to bash. A login shell is

@@ -57,3 +57,14 @@ func TestLongArguments(t *testing.T) {
 		_ = stream.Close()
 	}
 }
+
+func TestFallbackShellSkipsWritableFiles(t *testing.T) {
+	shared, system := t.TempDir(), t.TempDir()
+	must(t, os.Chmod(shared, 0o777))
+	for _, path := range []string{shared + "/bash", shared + "/sh", system + "/sh"} {
+		must(t, os.Symlink("/bin/sh", path))
+	}
+	if path, _, err := otherShell(nil, shared+":"+system); err != nil || path != system+"/sh" {
+		t.Errorf("got %s, %v; want the shell in %s", path, err, system)
+	}
+}

@@ -125,7 +125,7 @@ func clone(ctx context.Context, name string, c serverConfig) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
 	}
-	return c.run(ctx, "/", "GIT_TERMINAL_PROMPT=0 git clone --quiet --depth 1 https://github.com"+strings.TrimPrefix(name, "github")+" "+dir)
+	return c.run(ctx, "/", "PATH=/usr/bin:/bin:$PATH GIT_TERMINAL_PROMPT=0 git clone --quiet --depth 1 https://github.com"+strings.TrimPrefix(name, "github")+" "+dir)
 }
 
 // launch starts the gateway in the background and waits until it is ready. The configuration may contain secrets, so it is not an argument.

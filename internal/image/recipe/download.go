@@ -28,7 +28,7 @@ func (d *reader) download(c *instructions.AddCommand, source string, line int) e
 	}
 	inQuotes := strings.NewReplacer(`"`, `\"`, "`", "\\`").Replace // word has escaped the rest
 	script := []string{
-		`set -e; file=$(mktemp); curl -fsSL --retry 2 -o "$file" ` + Quote(source),
+		UseSystemPath + `set -e; file=$(mktemp); curl -fsSL --retry 2 -o "$file" ` + Quote(source),
 		`dest="` + inQuotes(dest) + `"`,
 	}
 	if checksum != "" {

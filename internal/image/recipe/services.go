@@ -14,3 +14,6 @@ const (
 func HasServices(env map[string]string) bool {
 	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn
 }
+
+// UseSystemPath starts the scripts that Cloister itself runs as root. Every user can write to /usr/local, which most images search first.
+const UseSystemPath = `export PATH="/usr/sbin:/usr/bin:/sbin:/bin:$PATH"; `

@@ -33,12 +33,18 @@ type Service struct {
 }
 
 // RemovePIDFiles is a command that deletes the PID files of an earlier boot. Unlike on a host, /run is part of a sandbox's saved files.
-const RemovePIDFiles = "rm -f /run/*.pid /run/*/*.pid /run/*/*/*.pid"
+const RemovePIDFiles = recipe.UseSystemPath + "rm -f /run/*.pid /run/*/*.pid /run/*/*/*.pid"
 
 // Logged returns Command with its output in the service's log file. After a failure it prints the end of that file.
 func (s Service) Logged() string {
 	log := recipe.Quote("/var/log/services/" + strings.ToValidUTF8(s.Name, "?") + ".log")
-	return fmt.Sprintf("mkdir -p /var/log/services /run/lock; sh -c %s >%s 2>&1 || { status=$?; tail -n 10 %[2]s; exit $status; }", recipe.Quote(s.Command), log)
+	return fmt.Sprintf("%s -p /var/log/services /run/lock; %s -c %s >%s 2>&1 || { status=$?; %s -n 10 %[4]s; exit $status; }",
+		system("mkdir"), system("sh"), recipe.Quote(s.Command), log, system("tail"))
+}
+
+// system returns a shell word for the distribution's copy of a program. It leaves the service's own search path unchanged.
+func system(program string) string {
+	return `"$(` + recipe.UseSystemPath + "command -v " + program + " || echo " + program + `)"`
 }
 
 // Find returns the enabled services in the order in which to start them.
@@ -86,7 +92,7 @@ func describe(t *tree.Tree, name string) Service {
 	case managesHost(name):
 		s.Skipped = "it manages a host, which a sandbox does not need"
 	case name == "docker":
-		s.Command = startDocker
+		s.Command = recipe.UseSystemPath + startDocker
 	case u.unmetCondition(t) != "":
 		s.Skipped = u.unmetCondition(t) + " is not met"
 	case own == nil && t.Lookup(script) != nil: // a package's script waits for readiness and needs nothing from systemd

@@ -83,3 +83,18 @@ func TestDockerCE(t *testing.T) {
 		t.Errorf("got %+v, want only Docker, without its unit", found)
 	}
 }
+
+// TestSearchPath checks that a directory at the start of PATH provides the service's program, but none of those that start it.
+func TestSearchPath(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"app", "getent", "cut", "env", "setsid", "sleep"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\necho "+name+" >&2\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", Find(withUnits(t, map[string]string{"x": "ExecStart=app"}))[0].Command)
+	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "app\n" {
+		t.Errorf("programs that ran from the directory: %q, %v; want only app", out, err)
+	}
+}

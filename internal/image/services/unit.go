@@ -84,7 +84,7 @@ func (u unit) command() (string, error) {
 		for _, value := range u[directive] {
 			line, optional := u.commandLine(value)
 			if foreground && directive == "ExecStart" {
-				line = "setsid " + line + " &\nsleep 1; kill -0 $! 2>/dev/null || wait $!"
+				line = system("setsid") + " " + line + " &\n" + system("sleep") + " 1; kill -0 $! 2>/dev/null || wait $!"
 			}
 			if optional {
 				line += " || true"
@@ -102,7 +102,7 @@ case $line in [A-Za-z_]*=[\"\']*[\"\']) eval "export $line" ;; [A-Za-z_]*=*) exp
 // prepare returns the commands that set up the unit's variables and directories.
 func (u unit) prepare() []string {
 	user := recipe.Quote(cmp.Or(u.last("User"), "root"))
-	script := []string{"set -ef", readEnvFile, "export USER=" + user + " LOGNAME=" + user + ` HOME="$(getent passwd ` + user + ` | cut -d: -f6)"`}
+	script := []string{"set -ef", readEnvFile, "export USER=" + user + " LOGNAME=" + user + ` HOME="$(` + recipe.UseSystemPath + `getent passwd ` + user + ` | cut -d: -f6)"`}
 	for _, assignment := range words(strings.Join(u["Environment"], " ")) {
 		script = append(script, "export "+recipe.Quote(assignment))
 	}
@@ -112,7 +112,8 @@ func (u unit) prepare() []string {
 	}
 	for _, kind := range [][2]string{{"Runtime", "/run/"}, {"State", "/var/lib/"}, {"Cache", "/var/cache/"}, {"Logs", "/var/log/"}} {
 		for _, dir := range words(strings.Join(u[kind[0]+"Directory"], " ")) {
-			script = append(script, fmt.Sprintf("mkdir -p %s; chown %s %[1]s; export %[3]s_DIRECTORY=%[1]s", recipe.Quote(kind[1]+dir), user, strings.ToUpper(kind[0])))
+			script = append(script, fmt.Sprintf("(%smkdir -p %s; chown %s %[2]s); export %[4]s_DIRECTORY=%[2]s",
+				recipe.UseSystemPath, recipe.Quote(kind[1]+dir), user, strings.ToUpper(kind[0])))
 		}
 	}
 	dir, optional := strings.CutPrefix(cmp.Or(u.last("WorkingDirectory"), "/"), "-")
@@ -145,13 +146,13 @@ func words(value string) []string {
 func (u unit) commandLine(value string) (line string, optional bool) {
 	command := strings.TrimLeft(value, "-+!")
 	prefixes := value[:len(value)-len(command)]
-	args := []string{"env"}
+	args := []string{system("env")}
 	if user := u.last("User"); user != "" && !strings.ContainsAny(prefixes, "+!") {
-		group := `"$(id -g "$USER")"`
+		group := `"$(` + recipe.UseSystemPath + `id -g "$USER")"`
 		if name := u.last("Group"); name != "" {
 			group = recipe.Quote(name)
 		}
-		args = []string{"setpriv --init-groups --reuid", recipe.Quote(user), "--regid", group}
+		args = []string{system("setpriv"), "--init-groups --reuid", recipe.Quote(user), "--regid", group}
 	}
 	for _, w := range words(command) {
 		if !splitVariable.MatchString(w) {

@@ -35,7 +35,7 @@ const (
 	readyDefault    = 20 * time.Second
 	layersDir       = "layers"
 	certificateDir  = "/usr/local/share/ca-certificates"
-	trustCommand    = "! command -v update-ca-certificates >/dev/null || update-ca-certificates"
+	trustCommand    = `export PATH="/usr/sbin:/usr/bin:/sbin:/bin:$PATH"; ! command -v update-ca-certificates >/dev/null || update-ca-certificates`
 )
 
 // fakeComposer composes images by name only. Layers and steps use a real store.

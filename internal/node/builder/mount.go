@@ -45,7 +45,7 @@ func (r *run) performMounted(ctx context.Context, s recipe.Step, name string) er
 	if p.attach == "" {
 		return r.performRun(ctx, s, name, p.env)
 	}
-	prelude := "dir=" + recipe.MountDir + "\n" + mountFunctions
+	prelude := recipe.UseSystemPath + "dir=" + recipe.MountDir + "\n" + mountFunctions
 	if !slices.ContainsFunc(mounts, func(m recipe.Mount) bool { return m.Type == recipe.MountBind || m.Type == recipe.MountSecret }) {
 		prelude += "command -v mount >/dev/null || exit 0\n" // the step also works without its caches
 	}

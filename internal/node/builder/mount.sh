@@ -1,6 +1,5 @@
 # Functions for the mounts of a RUN step. They remove the mount points that they create.
 set -e
-PATH=$PATH:/usr/bin:/bin
 memory=$dir/memory
 
 begin() {

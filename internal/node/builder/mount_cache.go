@@ -65,7 +65,7 @@ func (r *run) restoreCaches(ctx context.Context, ids []string, step string) erro
 }
 
 func (r *run) removeCache(ctx context.Context, id, step string) error {
-	return r.asRoot(ctx, "rm -rf "+cacheDir(id), types.GuestSettings{WorkDir: "/"}, step)
+	return r.asRoot(ctx, recipe.UseSystemPath+"rm -rf "+cacheDir(id), types.GuestSettings{WorkDir: "/"}, step)
 }
 
 // saveCaches moves caches from the sandbox to the store.

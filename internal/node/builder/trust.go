@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 )
 
@@ -13,7 +14,7 @@ const (
 	// certificateDir is where distributions expect locally installed CA certificates.
 	certificateDir = "/usr/local/share/ca-certificates"
 	// trustCommand adds those certificates to the system's trust store.
-	trustCommand = "! command -v update-ca-certificates >/dev/null || update-ca-certificates"
+	trustCommand = recipe.UseSystemPath + "! command -v update-ca-certificates >/dev/null || update-ca-certificates"
 )
 
 // certificates returns a fingerprint of the certificates in certificateDir, or "" if there are none.
