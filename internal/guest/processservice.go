@@ -143,7 +143,11 @@ func (s *processService) command(ctx context.Context, req *process.StartRequest)
 	}
 	c := &command{config: cfg, tag: req.Tag, account: a, dir: dir, stdin: req.Stdin == nil || req.GetStdin()} //nolint:protogetter // Unset and false differ.
 	c.env = environment(s.cfg.Env, a, set.env, cfg.GetEnvs())
-	if c.path, c.argv, err = program(cfg.GetCmd(), cfg.GetArgs(), dir, c.env); err != nil {
+	args := cfg.GetArgs()
+	if path := cfg.GetEnvs()["PATH"]; cfg.GetCmd() == bashPath && path != "" {
+		args = restorePath(args, path)
+	}
+	if c.path, c.argv, err = program(cfg.GetCmd(), args, dir, c.env); err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("error starting process '%s': %w", cfg.GetCmd(), err))
 	}
 	if req.GetPty() != nil {

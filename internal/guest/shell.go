@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -21,6 +22,18 @@ func program(name string, args []string, dir string, env []string) (path string,
 	}
 	path, err = findProgram(name, dir, env)
 	return path, append([]string{name}, args...), err
+}
+
+// restorePath makes a login shell's command search path first, although the profile resets PATH. The profile's directories follow, because
+// a PATH that lacks them works at E2B. The command's line numbers do not change.
+func restorePath(args []string, path string) []string {
+	if len(args) < 3 || args[0] != "-l" || args[1] != "-c" {
+		return args
+	}
+	quoted := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	args = slices.Clone(args)
+	args[2] = `[ "$PATH" = ` + quoted + ` ] || PATH=` + quoted + `:$PATH; ` + args[2]
+	return args
 }
 
 // otherShell finds a substitute for /bin/bash in the search path, and translates the arguments for it.

@@ -100,3 +100,9 @@ before = c.sbrk(0); bytearray(16 << 20); print(c.sbrk(0) - before > 8 << 20)`
   const retains = async (envs) => (await s.commands.run(`python3 -c '${script}'`, { envs })).stdout
   assert.deepEqual([await retains({}), await retains({ GLIBC_TUNABLES: '' })], ['True\n', 'False\n'])
 })
+
+sandboxTest("a command's PATH comes before that of the sandbox", async (s) => {
+  await s.commands.run(`mkdir "it's" && cp /bin/true "it's/ls"`)
+  const { stdout } = await s.commands.run('command -v ls cat', { envs: { PATH: "/home/user/it's" } })
+  assert.equal(stdout, "/home/user/it's/ls\n/usr/bin/cat\n")
+}, { envs: { PATH: '/usr/bin' } })
