@@ -1,6 +1,8 @@
 package e2e_test
 
 import (
+	"net/http"
+	"net/url"
 	"os/exec"
 	"reflect"
 	"strings"
@@ -61,6 +63,27 @@ func (c mcpClient) call(tool string, in args, want string, wantError bool) strin
 func (c mcpClient) ok(tool string, in args, want string) string { return c.call(tool, in, want, false) }
 func (c mcpClient) fails(tool string, in args, want string)     { c.call(tool, in, want, true) }
 
+// checkOwnOrigin checks that an absolute path at the guest agent's URL reaches the sandbox.
+func checkOwnOrigin(t *testing.T, d *harness.Daemon, agentURL string) {
+	t.Helper()
+	origin, err := url.Parse(agentURL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+origin.Port()+"/health", http.NoBody)
+	if err != nil || !strings.HasSuffix(d.ProxyURL, ":"+origin.Port()) {
+		t.Fatalf("got %s, %v; want the port of %s", agentURL, err, d.ProxyURL)
+	}
+	req.Host = origin.Host
+	resp, err := (&http.Client{Timeout: time.Minute}).Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := resp.Body.Close(); err != nil || resp.StatusCode != http.StatusNoContent {
+		t.Errorf("GET /health at %s: %s, %v; want 204", agentURL, resp.Status, err)
+	}
+}
+
 func TestMCPServer(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t)
@@ -83,7 +106,7 @@ func TestMCPServer(t *testing.T) {
 	c.ok("run_command", args{"command": "sleep 600", "background": true}, "writes to")
 	c.fails("run_command", args{"command": "sleep 600 & echo $! >job; echo started; exit 4"}, "started\n\nerror: exit code 4")
 	c.ok("run_command", args{"command": "kill $(<job)"}, "")
-	c.ok("get_url", args{"port": 80}, d.ProxyURL)
+	checkOwnOrigin(t, d, c.ok("get_url", args{"port": 49983}, "http://49983-"))
 	c.ok("run_code", args{"code": "n=41", "language": "bash"}, "")
 	c.fails("run_code", args{"code": "1", "language": "cobol"}, "cobol")
 	c.ok("pause_sandbox", args{}, "")

@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -129,7 +131,23 @@ func (s *session) portURL(ctx context.Context, g *clientconn.Guest, in portInput
 	}
 	status, err := s.cn.API.GetStatus(ctx) // the connection's own URL may be that of a local socket
 	if err == nil {
-		out.printf("%s/sandbox/%s/%d/", strings.TrimSuffix(status.ProxyURL, "/"), g.Sandbox.ID, in.Port)
+		out.printf("%s", publicURL(status.ProxyURL, status.Domain, g.Sandbox.ID, in.Port))
 	}
 	return err
+}
+
+// publicURL returns the URL of a port. It prefers the sandbox's own host name, because a page's absolute paths would escape a path prefix.
+func publicURL(proxyURL, domain, id string, port uint16) string {
+	proxy, err := url.Parse(proxyURL)
+	// Without a domain the proxy accepts any, but its certificate might not.
+	if err == nil && domain == "" && proxy.Scheme == "http" && slices.Contains([]string{"localhost", "127.0.0.1", "::1", "0.0.0.0", "::", ""}, proxy.Hostname()) {
+		domain = "cloister.localhost"
+	}
+	if err != nil || domain == "" {
+		return fmt.Sprintf("%s/sandbox/%s/%d/", strings.TrimSuffix(proxyURL, "/"), id, port)
+	}
+	if !strings.Contains(domain, ":") && proxy.Port() != "" {
+		domain += ":" + proxy.Port()
+	}
+	return fmt.Sprintf("%s://%d-%s.%s/", proxy.Scheme, port, id, domain)
 }

@@ -18,3 +18,19 @@ func TestCellWithMarkup(t *testing.T) {
 		t.Errorf("got %+v, want %q", got, want)
 	}
 }
+
+func TestPublicURL(t *testing.T) {
+	for _, c := range []struct{ proxy, domain, want string }{
+		{"http://127.0.0.1:3002", "", "http://80-id.cloister.localhost:3002/"},
+		{"http://[::]:3002", "", "http://80-id.cloister.localhost:3002/"},
+		{"https://sandbox.a.test", "a.test", "https://80-id.a.test/"},
+		{"https://sandbox.a.test:3002", "a.test", "https://80-id.a.test:3002/"},
+		{"https://sandbox.a.test:3002", "a.test:8443", "https://80-id.a.test:8443/"},
+		{"http://192.0.2.1:3002/", "", "http://192.0.2.1:3002/sandbox/id/80/"},
+		{"https://localhost:3002", "", "https://localhost:3002/sandbox/id/80/"},
+	} {
+		if got := publicURL(c.proxy, c.domain, "id", 80); got != c.want {
+			t.Errorf("proxy %s, domain %q: got %s, want %s", c.proxy, c.domain, got, c.want)
+		}
+	}
+}
