@@ -12,17 +12,22 @@ async function cell(s, code) {
   if (error) throw new Error(error.value)
 }
 
-// The template's working set covers the first two cells. It has no Series.max, sort_values or describe.
-const sum = 'import pandas as pd\npd.DataFrame({"a": [1, 2]}).a.sum()'
-const table = 'import io, pandas as pd\npd.read_csv(io.StringIO("k,v\\na,1\\nb,2\\na,3")).groupby("k").mean()'
-const max = 'import pandas as pd\npd.Series([1, 2]).max()'
-const other = 'import pandas as pd\npd.DataFrame({"a": [2, 1]}).sort_values("a").describe()'
+// The warm-up must not rehearse any of these.
+const cells = {
+  primes: 'sum(all(n % d for d in range(2, n)) for n in range(2, 500))',
+  words: 'import collections, re\ncollections.Counter(re.findall(r"\\w+", "to be or not to be")).most_common(2)',
+  json: 'import json, pathlib\np = pathlib.Path("a.json")\np.write_text(json.dumps({"a": [1, 2]}))\njson.loads(p.read_text())',
+  sqlite: 'import sqlite3\nsqlite3.connect(":memory:").execute("select 6 * 7").fetchall()',
+  solve: 'import numpy as np\nnp.linalg.solve([[3, 1], [1, 2]], [9, 8])',
+  rolling: 'import pandas as pd\npd.Series(range(60), pd.date_range("2025-01-01", periods=60)).rolling("7D").median().tail()',
+  ttest: 'from scipy import stats\nstats.ttest_ind([1, 2, 3], [2, 4, 7]).pvalue',
+  regression: 'from sklearn.linear_model import LinearRegression\nLinearRegression().fit([[1], [2]], [3, 5]).coef_',
+  pie: 'import matplotlib.pyplot as plt\nplt.pie([5, 3, 2], labels=list("abc"));',
+  heatmap: 'import seaborn as sns\nsns.heatmap([[1, 2], [3, 4]], annot=True);',
+}
 const firstUses = [
   ['base', 'base', (s) => s.commands.run('true')],
-  ['sum', 'code-interpreter-v1', (s) => cell(s, sum)],
-  ['table', 'code-interpreter-v1', (s) => cell(s, table)],
-  ['max', 'code-interpreter-v1', (s) => cell(s, max)],
-  ['other', 'code-interpreter-v1', (s) => cell(s, other)],
+  ...Object.entries(cells).map(([name, code]) => [name, 'code-interpreter-v1', (s) => cell(s, code)]),
 ]
 for (let round = 0; round < 21; round++) {
   for (const [name, template, use] of firstUses) {

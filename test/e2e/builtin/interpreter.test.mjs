@@ -52,11 +52,11 @@ test('pooled sandboxes are warmed up, which leaves no trace in their notebooks',
   return eventually(() => using(Sandbox.create(), twoAreWarm), 'two warmed-up sandboxes with their own random numbers', 120_000)
 })
 
-interpreterTest('the preload succeeds, and leaves few mapped files and no writable code', async (s) => {
+interpreterTest('the preload succeeds, and leaves libraries mapped from their files and no writable code', async (s) => {
   assert.doesNotMatch(await s.files.read('/var/log/interpreter.log'), /Error/)
   const maps = await value(s, 'print(open("/proc/self/maps").read())')
   assert.doesNotMatch(maps, /rwxp.*heap/)
-  if (process.arch === 'x64') assert.doesNotMatch(maps, /libz\.so/)
+  assert.match(maps, /libz\.so/)
   assert.equal(await value(s, 'import zlib\nzlib.decompress(zlib.compress(b"a")).decode()'), 'a')
 })
 
