@@ -22,6 +22,7 @@ from tornado.ioloop import IOLoop
 from traitlets.config import Config
 
 import cloister_formats
+import cloister_stdout
 
 REQUESTS, EVENTS = 3, 4
 MAX_OUTPUT = 64 << 20
@@ -173,7 +174,7 @@ async def serve(directory):
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, ignore)  # An interrupt must wake a cell that awaits.
     for descriptor in (REQUESTS, EVENTS):
         os.set_inheritable(descriptor, False)
-    sys.stdout.reconfigure(encoding="utf-8", errors="replace", line_buffering=True)
+    cloister_stdout.install()
     kernel = create_kernel()
     packages = (i for i, path in enumerate(sys.path) if path.endswith("-packages"))
     sys.path.insert(next(packages, 0), "")  # after the standard library, as in a notebook
