@@ -80,7 +80,7 @@ type CreateTemplateRequest struct {
 	ReadyCommand string      `json:"ready_command,omitempty"`
 	// Force ignores the step cache.
 	Force bool `json:"force,omitempty"`
-	// Bare skips the installation of sudo, CA certificates, git, curl and ss into an image that lacks them.
+	// Bare skips the installation of sudo, CA certificates, git and other tools into an image that lacks them.
 	Bare bool `json:"bare,omitempty"`
 	// RunEnv sets variables for RUN steps, such as proxy settings. They are not part of the template or of the cache key.
 	RunEnv map[string]string `json:"run_env,omitempty"`

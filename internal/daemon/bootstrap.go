@@ -240,10 +240,12 @@ func (d bootstrap) ensureAdminKey(ctx context.Context) (string, error) {
 
 // ensureTemplate waits until the default template is usable, and builds it if necessary.
 func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager) error {
+	// A directory is a tree that the operator has prepared.
+	bare := !slices.ContainsFunc(d.cfg.BaseSources, func(source string) bool { return !strings.HasPrefix(source, "dir:") })
 	spec := templates.BuildSpec{
 		Name: d.cfg.DefaultTemplate, Resources: defaultResources(d.cfg),
 		Recipe: templates.Recipe{
-			Bare: true, Sources: d.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: d.cfg.RegistryUsername, RegistryPassword: d.cfg.RegistryPassword,
+			Bare: bare, Sources: d.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: d.cfg.RegistryUsername, RegistryPassword: d.cfg.RegistryPassword,
 		},
 	}
 	_, build, err := manager.EnsureTemplate(ctx, spec)

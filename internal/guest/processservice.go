@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -149,6 +150,9 @@ func (s *processService) command(ctx context.Context, req *process.StartRequest)
 	}
 	if c.path, c.argv, err = program(cfg.GetCmd(), args, dir, c.env); err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("error starting process '%s': %w", cfg.GetCmd(), err))
+	}
+	if cfg.GetCmd() == bashPath && !slices.ContainsFunc(c.env, func(entry string) bool { return strings.HasPrefix(entry, "SHELL=") }) {
+		c.env = append(c.env, "SHELL="+c.path) // bash sets it, but does not export it
 	}
 	if req.GetPty() != nil {
 		c.size = winsize(req.GetPty().GetSize())

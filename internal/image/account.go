@@ -86,15 +86,21 @@ func (a *accounts) ensureShadow() {
 }
 
 func (a *accounts) ensureSudo() {
-	a.group = ensureMember(a.group, func() string { return fmt.Sprintf("sudo:x:%d:", a.sudoGID()) }, 4)
+	a.group = ensureMember(a.group, "sudo", func() string { return fmt.Sprintf("sudo:x:%d:", a.sudoGID()) })
 	if a.gshadow != nil {
-		a.gshadow = ensureMember(a.gshadow, func() string { return "sudo:*::" }, 4)
+		a.gshadow = ensureMember(a.gshadow, "sudo", func() string { return "sudo:*::" })
+	}
+	for _, file := range []*[]string{&a.group, &a.gshadow} {
+		if find(*file, "wheel") >= 0 { // the administrators outside Debian and Ubuntu
+			*file = ensureMember(*file, "wheel", nil)
+		}
 	}
 }
 
-// ensureMember adds the user to the last field of group sudo. entry returns the group's line if it is missing.
-func ensureMember(lines []string, entry func() string, count int) []string {
-	i := find(lines, "sudo")
+// ensureMember adds the user to the last field of a group. entry returns the group's line if it is missing.
+func ensureMember(lines []string, group string, entry func() string) []string {
+	const count = 4
+	i := find(lines, group)
 	if i < 0 {
 		lines = append(lines, entry())
 		i = len(lines) - 1

@@ -106,3 +106,11 @@ func FuzzEnsureUser(f *testing.F) {
 		}
 	})
 }
+
+func TestUserJoinsWheel(t *testing.T) {
+	a := accounts{group: []string{"wheel:x:10:root"}}
+	a.ensureUser("/bin/sh")
+	if want := "wheel:x:10:root,user"; a.group[0] != want {
+		t.Errorf("got %s, want %s", a.group[0], want)
+	}
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -18,7 +17,7 @@ import (
 // debianPackages are the base template's packages in addition to Debian's minbase: those that E2B guarantees (python3, git, curl, sudo,
 // bash) and tools that agent-written code commonly uses.
 const debianPackages = "python3,python3-pip,python3-venv,git,curl,wget,sudo,bash,ca-certificates,procps,iproute2," +
-	"iputils-ping,less,nano,tar,gzip,xz-utils,unzip,netcat-openbsd,openssh-client,attr"
+	"iputils-ping,less,nano,tar,gzip,xz-utils,unzip,netcat-openbsd,openssh-client,attr,jq,socat"
 
 // bootstrapShare is the progress fraction at which debootstrap finishes.
 const bootstrapShare = 0.82
@@ -50,21 +49,21 @@ func (b *build) fromDebian(ctx context.Context) error {
 	if took {
 		return b.finishDebian(suite)
 	}
-	info, statErr := os.Stat(cached)
+	old, info := b.store.newestTree(suite, arch)
 	err = b.bootstrap(ctx, suite, arch)
 	switch {
 	case err == nil:
 		if err := b.saveTree(ctx, cached); err != nil {
 			return fmt.Errorf("cache the bootstrapped tree: %w", err)
 		}
-	case ctx.Err() != nil || statErr != nil:
+	case ctx.Err() != nil || info == nil:
 		return err
 	default:
 		b.report(Progress{Step: "bootstrap", Message: fmt.Sprintf("%v; using the tree of %s instead", err,
 			info.ModTime().Format(time.DateOnly))})
 		b.store.log.WarnContext(ctx, "bootstrap failed, using an old tree", slog.String("suite", suite), slog.Any("err", err))
 		b.tree = tree.New(b.store.cfg.Limits)
-		if err := b.loadTree(ctx, cached); err != nil {
+		if err := b.loadTree(ctx, old); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -33,6 +34,18 @@ func (b *build) takeCached(ctx context.Context, cached string) (bool, error) {
 	b.store.log.WarnContext(ctx, "cached debian tree unusable", slog.String("path", cached), slog.Any("err", err))
 	b.tree = tree.New(b.store.cfg.Limits)
 	return false, os.Remove(cached)
+}
+
+// newestTree returns the latest cached tree of a suite, whatever its packages. info is nil if there is none.
+func (s *Store) newestTree(suite, arch string) (path string, info os.FileInfo) {
+	entries, _ := os.ReadDir(s.debianDir()) // a cache miss
+	for _, e := range entries {
+		found, err := e.Info()
+		if err == nil && strings.HasPrefix(e.Name(), suite+"-"+arch+"-") && (info == nil || found.ModTime().After(info.ModTime())) {
+			path, info = filepath.Join(s.debianDir(), e.Name()), found
+		}
+	}
+	return path, info
 }
 
 // saveTree caches the tree for later builds. The temporary file is in the cache directory, because the cache may be on another file system

@@ -3,6 +3,7 @@ package image
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -55,4 +56,22 @@ func TestPrefetch(t *testing.T) {
 	assertNoLeftovers(t, s)
 	_, err := open().Build(t.Context(), req, nil)
 	expectRuns("build after the prefetch", err, 1)
+}
+
+// TestOfflineWithOtherPackages checks that a failed bootstrap falls back to the tree of a version with another list of packages.
+func TestOfflineWithOtherPackages(t *testing.T) {
+	requireHosts(t)
+	s, req := newStore(t, nil), Request{Sources: []string{"debian:bookworm"}}
+	fakeTools(s, fakeDebootstrap(t, protocol))
+	if err := s.Prefetch(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+	key := filepath.Join(s.debianDir(), debianKey("bookworm", runtime.GOARCH))
+	if err := os.Rename(key+".tar.zst", key+"0.tar.zst"); err != nil {
+		t.Fatal(err)
+	}
+	fakeTools(s, fakeDebootstrap(t, "exit 1"))
+	if _, err := s.Build(t.Context(), req, nil); err != nil {
+		t.Error(err)
+	}
 }

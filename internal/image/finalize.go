@@ -26,7 +26,7 @@ type finalizer struct {
 }
 
 // finalize prepares the tree and returns the digest of the guest agent that it added, or "". A tree that was finalized before gets only the
-// required directories and this node's agent and network files.
+// required directories and permissions, and this node's agent and network files.
 func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err error) {
 	var guest []byte
 	if s.cfg.Guest != nil {
@@ -49,6 +49,7 @@ func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err 
 			return "", err
 		}
 	}
+	grantAccess(t)
 	return guestDigest, nil
 }
 

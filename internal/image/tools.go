@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -22,6 +23,8 @@ type tool struct {
 	paths []string
 	// packages maps each package manager to the tool's package. The empty key is the default.
 	packages map[string]string
+	// optional means that the other tools are installed even if the image's repositories lack this one.
+	optional bool
 }
 
 // binDirs returns the directories that are searched for executables. Symbolic links in the image are followed.
@@ -32,6 +35,12 @@ func program(name string, packages map[string]string) tool {
 	for _, dir := range binDirs() {
 		t.paths = append(t.paths, dir+"/"+name)
 	}
+	return t
+}
+
+func optional(name string, packages map[string]string) tool {
+	t := program(name, packages)
+	t.optional = true
 	return t
 }
 
@@ -46,18 +55,25 @@ func expected() []tool {
 		program("git", map[string]string{"": "git", "dnf": "git-core", "microdnf": "git-core", "yum": "git-core"}),
 		program("curl", map[string]string{"": "curl"}),
 		program("ss", map[string]string{"": "iproute2", "dnf": "iproute", "microdnf": "iproute", "yum": "iproute"}),
+		optional("bash", map[string]string{"": "bash"}),
+		optional("jq", map[string]string{"": "jq"}),
+		optional("less", map[string]string{"": "less"}),
+		optional("ping", map[string]string{"": "iputils", "apt-get": "iputils-ping"}),
+		optional("socat", map[string]string{"": "socat"}),
+		optional("ssh", map[string]string{"": "openssh-clients", "apt-get": "openssh-client", "apk": "openssh-client", "pacman": "openssh"}),
+		optional("tar", map[string]string{"": "tar"}),
 	}
 }
 
 // packager is a package manager's install script, with the placeholder PACKAGES. The script removes its downloads, but retains apt lists
-// that the image already had.
+// that the image already had. It exits with 200 if a retry with fewer packages is pointless.
 type packager struct{ name, install string }
 
 func packagers() []packager {
 	return []packager{
 		{"apt-get", `export DEBIAN_FRONTEND=noninteractive
 lists=$(ls -A /var/lib/apt/lists 2>/dev/null)
-apt-get -qq -o APT::Update::Error-Mode=any -o Acquire::Retries=1 -o Acquire::http::Timeout=20 update &&
+apt-get -qq -o APT::Update::Error-Mode=any -o Acquire::Retries=1 -o Acquire::http::Timeout=20 update || exit 200
 apt-get -qq -y -o Dpkg::Use-Pty=0 --no-install-recommends install PACKAGES || exit 1
 apt-get clean
 [ -n "$lists" ] || rm -rf /var/lib/apt/lists/*`},
@@ -86,11 +102,20 @@ func findMissing(t *tree.Tree) MissingTools {
 	}
 	for _, p := range packagers() {
 		if slices.ContainsFunc(program(p.name, nil).paths, has) {
-			l.Install = p.command(missing)
+			l.Install = recipe.UseSystemPath + p.script(missing)
 			return l
 		}
 	}
 	return l
+}
+
+// script installs the tools, or else those that are not optional.
+func (p packager) script(missing []tool) string {
+	required := slices.DeleteFunc(slices.Clone(missing), func(t tool) bool { return t.optional })
+	if len(required) == 0 || len(required) == len(missing) {
+		return p.command(missing)
+	}
+	return "(" + p.command(missing) + ")\ncase $? in 0) exit 0 ;; 200) exit 1 ;; esac\n" + p.command(required)
 }
 
 func (p packager) command(missing []tool) string {

@@ -2,6 +2,7 @@ package image
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -40,7 +41,7 @@ func TestMissingToolsByDistribution(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			for _, file := range test.has {
+			for _, file := range append(test.has, "bin/bash", "bin/jq", "bin/less", "bin/ping", "bin/socat", "bin/ssh", "bin/tar") {
 				at := filepath.Join(dir, file)
 				if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
 					t.Fatal(err)
@@ -60,5 +61,22 @@ func TestMissingToolsByDistribution(t *testing.T) {
 				t.Errorf("installed by %q, want %q in it", got, test.install)
 			}
 		})
+	}
+}
+
+func TestOptionalToolsDoNotBlockOthers(t *testing.T) {
+	missing := []tool{program("sudo", map[string]string{"": "sudo"}), optional("jq", map[string]string{"": "jq"})}
+	for _, c := range []struct {
+		result, want string
+		ok           bool
+	}{
+		{"true", "sudo jq\n", true},
+		{`[ "PACKAGES" = sudo ]`, "sudo jq\nsudo\n", true},
+		{"exit 200", "sudo jq\n", false},
+	} {
+		out, err := exec.CommandContext(t.Context(), "sh", "-c", packager{install: "echo PACKAGES; " + c.result}.script(missing)).Output()
+		if string(out) != c.want || (err == nil) != c.ok {
+			t.Errorf("%s: attempts %q, %v; want %q and success %t", c.result, out, err, c.want, c.ok)
+		}
 	}
 }

@@ -222,7 +222,7 @@ func (tc templateCommands) templateCreate() *cobra.Command {
 const templateEngineHelp = "`ENGINE` for the template's sandboxes: gvisor, or qemu for VMs (default: unchanged, or gvisor)"
 
 func bareFlag(c *cobra.Command, bare *bool) {
-	c.Flags().BoolVar(bare, "bare", false, "do not add sudo, CA certificates, git, curl and ss to an image that lacks them")
+	c.Flags().BoolVar(bare, "bare", false, "do not add sudo, CA certificates, git and other tools to an image that lacks them")
 }
 
 func (tc templateCommands) templatePull() *cobra.Command {

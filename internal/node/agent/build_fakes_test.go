@@ -73,6 +73,10 @@ func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ 
 	return f.add(name), nil
 }
 
+func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, report func(image.Progress)) (image.Image, error) {
+	return f.Compose(ctx, base, layers, report)
+}
+
 func (f *fakeImages) InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error {
 	return f.store.InspectLayers(ctx, layers, read)
 }

@@ -33,6 +33,7 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 		r.bd.stage(stepFinalize, composeFrom, startFrom)
 	}
 	r.closeSandbox() // the next sandbox may need its capacity
+	r.final = true
 	im, err := r.compose(ctx, r.layers)
 	if err != nil {
 		return buildResult{}, err

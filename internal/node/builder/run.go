@@ -17,7 +17,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/services"
+	"github.com/cloister-dev/cloister/internal/image/tree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
@@ -140,6 +142,7 @@ type run struct {
 	services []services.Service     // to start
 
 	layers   []string // of the steps so far, lowest first
+	final    bool     // all steps have run
 	sandbox  Sandbox  // nil: none is open
 	agent    *guestAgent
 	recorder *image.Recorder
@@ -252,7 +255,24 @@ func (r *run) openSandbox(ctx context.Context, layers []string, engine types.Eng
 	}
 	r.agent = newGuestAgent(r.sandbox)
 	r.recorder = r.images.NewRecorder()
-	return nil
+	if r.final {
+		return nil
+	}
+	return r.removeCodeDir(ctx, im.Digest)
+}
+
+// removeCodeDir removes the /code that Cloister added to the base, because a step such as `mkdir /code` expects the name to be free. The
+// final image has it again.
+func (r *run) removeCodeDir(ctx context.Context, digest string) error {
+	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
+		if !image.HasUnusedCodeDir(t) {
+			return nil
+		}
+		if _, err := r.agent.files.Remove(actAs(ctx, "root"), &filesystem.RemoveRequest{Path: image.CodeDir}); err != nil {
+			return guestError(ctx, err)
+		}
+		return nil
+	})
 }
 
 // exitCause returns the reason for the sandbox's exit in place of err, if the sandbox has exited.
@@ -268,7 +288,11 @@ func (r *run) compose(ctx context.Context, layers []string) (image.Image, error)
 	if len(layers) == 0 {
 		return r.base, nil
 	}
-	im, err := r.images.Compose(ctx, r.base.Digest, layers, r.bd.report)
+	compose := r.images.Compose
+	if r.final {
+		compose = r.images.ComposeFinal
+	}
+	im, err := compose(ctx, r.base.Digest, layers, r.bd.report)
 	if err != nil {
 		return im, err
 	}

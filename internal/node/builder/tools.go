@@ -75,6 +75,7 @@ func (r *run) install(ctx context.Context, install string) (layer string, err er
 		r.bd.infoLines(stepBase, output)
 		return "", errdefs.Unavailablef("the package manager failed: %s", status)
 	}
+	r.agent.shell = nil // the image may have gained bash
 	return r.record(ctx)
 }
 

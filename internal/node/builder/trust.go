@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 )
 
 const (
-	// certificateDir is where distributions expect locally installed CA certificates.
-	certificateDir = "/usr/local/share/ca-certificates"
+	certificateDir = image.CertificateDir
 	// trustCommand adds those certificates to the system's trust store.
 	trustCommand = recipe.UseSystemPath + "! command -v update-ca-certificates >/dev/null || update-ca-certificates"
 )

@@ -48,7 +48,7 @@ type Recipe struct {
 	ReadyCommand     string
 	// Force bypasses the step cache.
 	Force bool
-	// Bare skips installing sudo, CA certificates, git, curl and ss into a source image that lacks them.
+	// Bare skips installing sudo, CA certificates, git and other tools into a source image that lacks them.
 	Bare bool
 	// RunEnv holds variables that only RUN steps see, such as proxy settings.
 	RunEnv map[string]string

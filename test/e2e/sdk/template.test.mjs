@@ -109,6 +109,13 @@ test('copies files, directories, globs and links, with owner and mode', async ()
   })
 })
 
+test('steps can create /code, and the default user can write to it and to /usr/local', async () => {
+  for (const step of ['mkdir /code /usr/local/own', 'mkdir /usr/local/own']) {
+    const template = Template().fromTemplate('small').runCmd(step, { user: 'root' })
+    assert.equal(await outputOf(template, 'touch /code/x /usr/local/own/x && ! mv /usr/local/bin /usr/local/old'), '')
+  }
+})
+
 test('copy merges into an existing directory', async () => {
   await inDirectory(async (dir) => {
     await mkdir(join(dir, 'etc'))

@@ -3358,7 +3358,7 @@ export interface components {
         };
         /** @description A request to build a template from an image or another template, and build steps. */
         CreateTemplate: {
-            /** @description Use the source image as it is, without installing missing sudo, CA certificates, git, curl or ss. */
+            /** @description Use the source image as it is, without installing missing sudo, CA certificates, git or other tools. */
             bare?: boolean;
             /**
              * @description The engine that runs its sandboxes. If omitted, the template's current engine is used.

@@ -223,7 +223,7 @@ CreateTemplate:
     description: The engine that runs its sandboxes. If omitted, the template's current engine is used.
     enum: [gvisor, qemu]
   force: Ignore the step cache.
-  bare: Use the source image as it is, without installing missing sudo, CA certificates, git, curl or ss.
+  bare: Use the source image as it is, without installing missing sudo, CA certificates, git or other tools.
   run_env: Environment variables for RUN steps, such as proxy settings. They are neither stored in the template nor part of the cache key.
   secrets: Values for RUN --mount=type=secret, by ID. They are neither stored nor part of the cache key.
 
