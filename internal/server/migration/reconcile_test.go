@@ -283,7 +283,11 @@ func TestUnconfirmedCopyWithSecondTarget(t *testing.T) {
 		p := &pair{Cluster: c, a: c.Node, b: servertest.NewNode("bbbbbb"), box: servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})}
 		third := servertest.NewNode("cccccc")
 		c.Join(t, third)
-		for range 30 { // load this node so that it is the second choice
+		// Further sandboxes on the source would move concurrently, and could make the first target the busier one.
+		if _, err := c.Nodes.UpdateNode(t.Context(), string(p.a.ID), nodes.NodeChange{Cordoned: new(true)}); err != nil {
+			t.Fatal(err)
+		}
+		for range 30 { // load the third node so that it is the second choice
 			servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
 		}
 		c.Join(t, p.b)
