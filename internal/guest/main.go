@@ -55,8 +55,6 @@ func Main() int {
 	ctx := context.Background()
 	if cfg.Init {
 		discardFatalSignals()
-		// /usr/local/bin is sticky, so Linux would let only their owner follow the links that npm creates there.
-		_ = writeSmall("/proc/sys/fs/protected_symlinks", "0") // gVisor has no such rule
 	} else {
 		var stop context.CancelFunc
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)

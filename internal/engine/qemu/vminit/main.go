@@ -134,6 +134,10 @@ func mountAll() error {
 			return err
 		}
 	}
+	// /usr/local/bin is sticky, so Linux would let only their owner follow the links that npm creates there.
+	if err := os.WriteFile("/proc/sys/fs/protected_symlinks", []byte("0"), 0); err != nil {
+		return err
+	}
 	// Always overcommit, so that a process that uses too much is OOM-killed instead of failing to allocate.
 	return os.WriteFile("/proc/sys/vm/overcommit_memory", []byte("1"), 0)
 }
