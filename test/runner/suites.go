@@ -48,16 +48,20 @@ func packages(t tier, paths ...string) part {
 
 // smoke returns a part of `make test` that runs the real product.
 func smoke(dir string, tests ...string) part {
-	return part{tier: tierQuick, paths: []string{dir}, tests: tests, timeout: hostTimeout}
+	return part{tier: tierQuick, paths: []string{dir}, tests: tests, timeout: 15 * time.Minute}
 }
 
 func unitParts() []part {
 	return []part{
-		packages(tierQuick, "client", "cmd/...", "docs", "internal/...", "packaging/...", "test/harness", "test/runner", "test/sim"),
+		packages(tierQuick, "client", "cmd/...", "docs", "internal/...", "internal/daemon/config", "packaging/...", "test/harness", "test/sim"),
 		packages(tierIntegration,
-			"internal/engine/gvisor/...", "internal/engine/qemu", "internal/node/vmm", "internal/node/guestnet", "internal/node/egress",
-			// These need programs that `make test` does not install.
-			"internal/daemon/acme", "internal/daemon/preflight", "internal/image/erofs", "internal/installer/sshexec",
+			// These run for long, or need programs that `make test` does not install.
+			"internal/engine/gvisor/...", "internal/engine/qemu", "internal/image", "internal/image/erofs", "internal/node/agent", "internal/node/egress",
+			"internal/node/guestnet", "internal/node/vmm", "internal/node/volume/...", "internal/rpc/link", "internal/server/store", "test/runner",
+			// Each of these links most of the product.
+			"internal/cli/...", "internal/daemon/...", "internal/installer/...",
+			// Each of these compiles most of the server again.
+			"internal/server/iam/users", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
 		),
 	}
 }
@@ -91,6 +95,10 @@ func sdkParts() []part {
 	return []part{
 		smoke("test/e2e", "TestSandboxTutorial"),
 		{tier: tierIntegration, paths: []string{"test/e2e"}, weight: oneCPU, timeout: 15 * time.Minute},
+		{
+			tier: tierSlow, paths: []string{"test/e2e/environment_*"}, weight: oneCPU, timeout: 25 * time.Minute,
+			inputs: []string{"internal/daemon/bootstrap.go", "internal/image", "internal/node/builder", "internal/server/templates", "test/e2e/environment*"},
+		},
 		{tier: tierFull, paths: []string{"test/e2e/builtin_*"}, weight: twoCPUs, timeout: 90 * time.Minute},
 	}
 }
@@ -99,7 +107,7 @@ func clusterParts() []part {
 	return []part{
 		smoke("test/hosts", "TestClusterJoin", "TestClusterDrain"),
 		{
-			tier: tierIntegration, paths: append(hosts("cluster_", "fleet_", "launch_", "roles_", "servers_"), "test/chaos"), timeout: hostTimeout,
+			tier: tierIntegration, paths: append(hosts("cluster_", "fleet_", "http_proxy_", "launch_", "roles_", "servers_"), "test/chaos"), timeout: hostTimeout,
 			first: []string{"TestChaos", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"}, alone: []string{"TestFailover"},
 		},
 		{
@@ -155,7 +163,7 @@ func vmParts() []part {
 
 func networkParts() []part {
 	return []part{
-		{tier: tierIntegration, paths: hosts("network_", "isolation_"), timeout: hostTimeout},
+		{tier: tierIntegration, paths: hosts("forwarding_", "network_", "isolation_"), timeout: hostTimeout},
 		{tier: tierFull, paths: append(hosts("network_vm_", "matrix/egress_slow_"), "test/networks"), tag: emulated, weight: twoCPUs, timeout: time.Hour},
 	}
 }
@@ -192,7 +200,7 @@ func installParts() []part {
 		},
 		{ // last, because `make package` deletes the packages of other architectures
 			tier: tierFull, paths: []string{"test/install"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute, prepare: []string{"machines", "package"},
-			tests: []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64", "TestGoInstallWithCgo"},
+			tests: []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64", "TestPointerAuthOnArm64", "TestGoInstallWithCgo"},
 		},
 	}
 }

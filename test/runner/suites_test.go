@@ -140,7 +140,7 @@ func TestSelectParts(t *testing.T) {
 func TestSelectTests(t *testing.T) {
 	all, tests := allParts(), moduleTests(t)
 	selected, found, err := selectTests(all, tests, []string{t.Name(), "TestVMCycles"})
-	if got, want := describe(selected), "unit:test vms:test-slow"; err != nil || got != want || len(found) != 2 || selected[0].batch {
+	if got, want := describe(selected), "unit:test-integration vms:test-slow"; err != nil || got != want || len(found) != 2 || selected[0].batch {
 		t.Errorf("got %q with %v, %v; want %q with one process each", got, found, err, want)
 	}
 	if _, _, err := selectTests(all, tests, []string{t.Name(), "TestMisspelled"}); err == nil {
