@@ -79,12 +79,24 @@ func syncUntil(t *testing.T, both [2]*node, needed bool, what string, ok func() 
 	}
 }
 
+// shareOneStream reports whether both relays use the same connection, and no concurrent dial can still replace it.
+func shareOneStream(both [2]*node) bool {
+	for _, n := range both {
+		n.relay.mu.Lock()
+		defer n.relay.mu.Unlock()
+	}
+	a, b := both[0].relay.routes[both[1].id], both[1].relay.routes[both[0].id]
+	return !a.dialing && !b.dialing && a.stream != nil && b.stream != nil &&
+		a.stream.conn.LocalAddr().String() == b.stream.conn.RemoteAddr().String() &&
+		b.stream.conn.LocalAddr().String() == a.stream.conn.RemoteAddr().String()
+}
+
 // TestRelay relays packets between two nodes that open streams concurrently, and again after the stream is interrupted.
 func TestRelay(t *testing.T) {
 	both := pair(t)
 	there := func() bool {
 		a, b := both[0].relay.Route("bbbbbb"), both[1].relay.Route("aaaaaa")
-		return a.Address.IsValid() && b.Address.IsValid() && a.Latency > 0 && b.Latency > 0
+		return a.Address.IsValid() && b.Address.IsValid() && a.Latency > 0 && b.Latency > 0 && shareOneStream(both)
 	}
 	syncUntil(t, both, true, "both to have a path", there)
 	checkRelaying(t, both)
