@@ -53,7 +53,7 @@ func TestReference(t *testing.T) {
 func TestReleasedNamesRemain(t *testing.T) {
 	var names []string
 	for _, e := range cluster.EventTypes() {
-		names = append(names, fmt.Sprint(e.Name))
+		names = append(names, e.Name)
 	}
 	for _, m := range metrics(t) {
 		names = append(names, m.name)
