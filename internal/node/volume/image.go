@@ -94,6 +94,21 @@ func unmountDisk(dir string) error {
 	return err
 }
 
+// unmountCopies unmounts a volume's disk in the mount namespaces that other processes have created meanwhile. Their copies would keep the
+// loop device attached. The kernel detaches them when their mount point is replaced. After a failure, the disk merely stays busy.
+func unmountCopies(dir string) {
+	files := filepath.Join(dir, filesDir)
+	info, err := os.Stat(files)
+	if err != nil || !exists(filepath.Join(dir, diskFile)) {
+		return
+	}
+	fresh := files + ".new"
+	_ = os.Mkdir(fresh, info.Mode().Perm()) // a crash may have left it
+	if unix.Rename(fresh, files) != nil {
+		_ = os.Remove(fresh)
+	}
+}
+
 // growDisk grows a disk offline, because the kernel may not permit this process to resize a mounted file system. The volume must not be in
 // use.
 func (k *Manager) growDisk(ctx context.Context, dir string, size int64) error {
@@ -112,6 +127,7 @@ func (k *Manager) growDisk(ctx context.Context, dir string, size int64) error {
 	if err := unix.Unmount(files, unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
 		return errdefs.Conflictf("its files are in use: try again in a moment (%v)", err)
 	}
+	unmountCopies(dir)
 	if !netfs.AwaitDetach(ctx, disk) {
 		return errdefs.Conflictf("a process on this host still has its disk mounted: try again in a moment")
 	}
@@ -156,6 +172,7 @@ func Unmount(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		err = errors.Join(err, unmountDisk(filepath.Join(dir, e.Name())))
+		unmountCopies(filepath.Join(dir, e.Name()))
 	}
 	return ignoreGone(err)
 }
