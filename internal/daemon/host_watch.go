@@ -3,15 +3,16 @@ package daemon
 import (
 	"context"
 	"log/slog"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -23,8 +24,13 @@ const (
 
 // hostWatch tracks the problems of a node's host.
 type hostWatch struct {
-	guests netip.Prefix
-	log    *slog.Logger
+	cfg     *config.Config
+	network *guestnet.Manager
+	log     *slog.Logger
+
+	// repairMu is held during a repair.
+	repairMu     sync.Mutex
+	repairFailed bool
 
 	mu    sync.Mutex
 	found []client.HostProblem
@@ -50,9 +56,21 @@ func (w *hostWatch) run(ctx context.Context) {
 	}
 }
 
-// check returns the current problems.
+// repair applies docker-forwarding. It logs only the first of consecutive failures.
+func (w *hostWatch) repair(ctx context.Context) {
+	w.repairMu.Lock()
+	defer w.repairMu.Unlock()
+	err := w.network.SyncDockerRules(ctx, w.cfg.DockerForwarding)
+	if err != nil && !w.repairFailed && ctx.Err() == nil {
+		w.log.WarnContext(ctx, "cannot apply docker-forwarding", slog.Any("err", err))
+	}
+	w.repairFailed = err != nil
+}
+
+// check returns the problems that remain after a repair.
 func (w *hostWatch) check(ctx context.Context) (found []client.HostProblem) {
-	for _, f := range preflight.Problems(ctx, w.guests) {
+	w.repair(ctx)
+	for _, f := range preflight.Problems(ctx, w.cfg.Range(), w.network.NodeName()) {
 		found = append(found, client.HostProblem{Check: f.Check, Detail: f.Detail, Remedy: f.Remedy})
 	}
 	return found

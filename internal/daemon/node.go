@@ -214,7 +214,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	if err != nil {
 		return nil, fmt.Errorf("open the overlay network: %w", err)
 	}
-	n := &nodeRole{engine: eng, sentries: sentries, host: &hostWatch{guests: d.cfg.Range(), log: d.log}}
+	n := &nodeRole{engine: eng, sentries: sentries, host: &hostWatch{cfg: d.cfg, network: networks, log: d.log}}
 	n.network, err = d.withEgress(n, between)
 	return n, err
 }
@@ -308,6 +308,7 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	if err := n.agent.Recover(ctx); err != nil {
 		return fmt.Errorf("recover node: %w", err)
 	}
+	n.host.repair(ctx) // before the first build
 	loops.Go(func() error { return n.network.Run(ctx) })
 	loops.Go(func() error { return n.agent.Run(ctx) })
 	loops.Go(func() error { n.host.run(ctx); return nil })

@@ -51,6 +51,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 	}
 	held, running := datadir.HolderOf(cfg.DataDir)
 	s.NodeRuns = running && held.Node != ""
+	s.Node, s.DockerForwarding = string(held.Node), cfg.DockerForwarding
 	if s.DaemonPID = held.PID; !running {
 		s.DaemonPID = 0
 		s.UDPListeners = []preflight.Listener{{Setting: "overlay-addr", Addr: cfg.OverlayAddr}}

@@ -145,6 +145,8 @@ type Config struct {
 	Resolvers     []string `name:"resolvers" help:"IPv4 addresses of the DNS servers for sandboxes; default: those of the host"`
 	EgressCAFile  string   `name:"egress-ca-file" help:"PEM file with CAs that verify hosts with injected headers, in addition to the CAs of the node's host"`
 
+	DockerForwarding bool `name:"docker-forwarding" help:"if Docker has set the iptables FORWARD policy to DROP, append rules that accept the traffic of this node's own interfaces; false removes them"`
+
 	OIDCIssuer          string   `name:"oidc-issuer" group:"Users" help:"issuer URL of the OpenID Connect provider for single sign-on"`
 	OIDCClientID        string   `name:"oidc-client-id" help:"OIDC client ID for the CLI; register it as a native client"`
 	OIDCClientSecret    string   `name:"oidc-client-secret" secret:"true" help:"OIDC client secret for the CLI, for providers such as Google that require one from native clients; the API publishes it without authentication"`
@@ -215,7 +217,7 @@ func Default() *Config {
 		SchedulerMaxCreating: 1000, SchedulerMaxFailures: 5, SchedulerFailureHalfLife: 30 * time.Second,
 		LifecyclePauseGrace: 5 * time.Second, LifecycleRecheck: time.Second,
 		NodeHeartbeat: 2 * time.Second, NodeDownAfter: 15 * time.Second,
-		NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
+		DockerForwarding: true, NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
 		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ProxyDrainDelay: 5 * time.Second,
 		EventRetention: 30 * 24 * time.Hour, MaxEvents: 1_000_000, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
 	}

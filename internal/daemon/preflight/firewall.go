@@ -75,7 +75,9 @@ func checkFirewalls(ctx context.Context, s Settings) []Finding {
 	if legacy := gatherLegacy(ctx); legacy != nil {
 		walls = append(walls, legacy)
 	}
+	exemptFromDocker(walls, &s)
 	boot := gatherBootRules()
+	boot.dockerDropIn = boot.dockerDropIn || s.DockerForwarding // the node does the drop-in's work
 	return append(evalFirewalls(walls, s.Range, boot, err), evalIncoming(walls, &s, gatherUplinks(), boot)...)
 }
 

@@ -68,6 +68,10 @@ type Settings struct {
 	DaemonPID int
 	// NodeRuns means that this daemon runs a node.
 	NodeRuns bool
+	// Node is the ID of that node.
+	Node string
+	// DockerForwarding means that a node exempts its links from Docker's forward policy.
+	DockerForwarding bool
 	// Range is the guests' address range.
 	Range netip.Prefix
 	// Secrets are files that only root should be able to read. Missing files are ignored.

@@ -10,7 +10,7 @@ import (
 )
 
 // Problems returns what currently stops the packets of a running node's sandboxes. It only reads, so a node can call it periodically.
-func Problems(ctx context.Context, guests netip.Prefix) []Finding {
+func Problems(ctx context.Context, guests netip.Prefix, node string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	out := slices.DeleteFunc(checkForwarding(ctx, Settings{NodeRuns: true}), func(f Finding) bool { return f.Level == LevelOK })
@@ -22,6 +22,7 @@ func Problems(ctx context.Context, guests netip.Prefix) []Finding {
 	if legacy := gatherLegacy(ctx); legacy != nil {
 		walls = append(walls, legacy)
 	}
+	exemptFromDocker(walls, &Settings{Range: guests, Node: node, NodeRuns: true})
 	return append(out, evalOutbound(walls, guests, link, gatherBootRules())...)
 }
 

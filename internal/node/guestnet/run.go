@@ -277,6 +277,9 @@ func (m *Manager) Purge(ctx context.Context) error {
 		errs = append(errs, own.unguardRange())
 	}
 	errs = append(errs, m.fw.remove())
+	if err := m.SyncDockerRules(ctx, false); err != nil { // iptables cannot list a table that nft has written
+		m.log.WarnContext(ctx, "cannot check the FORWARD chain of iptables for this node's rules", slog.Any("err", err))
+	}
 	m.mu.Lock()
 	m.prepared = false
 	m.mu.Unlock()
