@@ -62,7 +62,7 @@ func (d bootstrap) run(ctx context.Context) error {
 	d.notify(Event{Step: "testing a sandbox", Fraction: 1})
 	if err := d.testSandbox(ctx, &ready); err != nil {
 		if !d.isShared(ctx) {
-			return err
+			return d.node.host.explain(ctx, err)
 		}
 		ready.TrialFailed = err.Error()
 		d.log.ErrorContext(ctx, "test sandbox failed on this host; the server continues to serve the other nodes", slog.Any("err", err))
@@ -101,6 +101,9 @@ func (d bootstrap) reportReady(ctx context.Context, r *Ready) {
 	d.ready.Store(true)
 	if d.server != nil {
 		d.inviteFirstUser(ctx, r)
+	}
+	if d.node != nil {
+		r.Problems = d.node.host.check(ctx)
 	}
 	r.Took = time.Since(d.startedAt)
 	d.notify(Event{Ready: r})

@@ -48,6 +48,8 @@ type Ready struct {
 	// Member is set on a host that joined a cluster. All fields above except ProxyURL are then empty.
 	Member *client.Membership `json:"member,omitempty"`
 	Took   time.Duration      `json:"took_ns"`
+	// Problems impair the sandboxes of this host's node.
+	Problems []client.HostProblem `json:"problems,omitempty"`
 }
 
 // EventsFlag names the file descriptor to which a background daemon writes its start events, as JSON lines.

@@ -2,11 +2,14 @@ package daemon
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
@@ -27,6 +30,7 @@ type hostWatch struct {
 	cfg     *config.Config
 	network *guestnet.Manager
 	log     *slog.Logger
+	kernel  preflight.KernelWatch
 
 	// repairMu is held during a repair.
 	repairMu     sync.Mutex
@@ -70,10 +74,32 @@ func (w *hostWatch) repair(ctx context.Context) {
 // check returns the problems that remain after a repair.
 func (w *hostWatch) check(ctx context.Context) (found []client.HostProblem) {
 	w.repair(ctx)
-	for _, f := range preflight.Problems(ctx, w.cfg.Range(), w.network.NodeName()) {
+	for _, f := range append(w.kernel.Problems(ctx), preflight.Problems(ctx, w.cfg.Range(), w.network.NodeName())...) {
 		found = append(found, client.HostProblem{Check: f.Check, Detail: f.Detail, Remedy: f.Remedy})
 	}
 	return found
+}
+
+// explain adds the current problems to the error of a sandbox. The kernel reports a namespace limit as a full disk.
+func (w *hostWatch) explain(ctx context.Context, err error) error {
+	for _, f := range w.kernel.Problems(ctx) {
+		err = fmt.Errorf("%s (remedy: %s): %w", f.Detail, f.Remedy, err)
+	}
+	return err
+}
+
+// collector exports the problems that run has found.
+func (w *hostWatch) collector() prometheus.Collector {
+	desc := prometheus.NewDesc("cloister_node_host_problems", "Problems of this node's host that impair its sandboxes. `cloister node ls` prints the remedies.", []string{"check"}, nil)
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		counts := map[string]float64{"firewall": 0, "ip forwarding": 0, "namespaces": 0}
+		for _, p := range w.last() {
+			counts[p.GetCheck()]++
+		}
+		for check, n := range counts {
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, n, check)
+		}
+	})
 }
 
 // last returns the problems that run has found, for the node's reports.

@@ -110,6 +110,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		return fmt.Errorf("build node: %w", err)
 	}
 	parts.buildHandlers()
+	d.metrics.MustRegister(parts.host.collector())
 	d.node = parts
 	if d.server != nil {
 		d.server.clients.local = parts

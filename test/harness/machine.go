@@ -45,8 +45,9 @@ type Machine struct {
 
 // Ready has the fields of a daemon's startup output that tests use.
 type Ready struct {
-	KeyFile string             `json:"key_file"`
-	Member  *client.Membership `json:"member"`
+	KeyFile  string               `json:"key_file"`
+	Member   *client.Membership   `json:"member"`
+	Problems []client.HostProblem `json:"problems"`
 }
 
 // labMark is the environment variable that identifies a host's processes, even after their parents exit.

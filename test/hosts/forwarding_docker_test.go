@@ -2,6 +2,7 @@ package hosts_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"strings"
 	"syscall"
@@ -57,14 +58,27 @@ func TestSandboxesBesideDocker(t *testing.T) {
 			}
 			m.Start("up", "--base-sources", "dir:"+harness.TinyTree(t), "--network-deny", "192.168.0.0/16")
 			check("after the start", true, false)
+			if len(m.Ready.Problems) > 0 {
+				t.Errorf("the start reported %+v", m.Ready.Problems)
+			}
 			connect := []string{"sandbox", "exec", cliOn(t, m, "sandbox", "create"), "exec 3<>/dev/tcp/" + web.Addr.String() + "/80"}
 			cliOn(t, m, connect...)
 			iptables(t.Context(), dockerStarts)
 			cliOn(t, m, connect...) // retransmits until the rules are back
 
 			m.Signal(syscall.SIGTERM)
-			m.Again("--docker-forwarding=false")
+			m.Again("--docker-forwarding=false", "--metrics-addr", "127.0.0.1:3009")
 			check("with the setting off", false, true)
+			if p := m.Ready.Problems; len(p) != 1 || !strings.Contains(p[0].Remedy, "DOCKER-USER") {
+				t.Errorf("the start reported %+v, want Docker's policy", p)
+			}
+			harness.Eventually(t, func(ctx context.Context) error {
+				out, _ := m.Run(ctx, "curl", "-s", "--noproxy", "*", "http://127.0.0.1:3009/metrics")
+				if !strings.Contains(out, `cloister_node_host_problems{check="firewall"} 1`) {
+					return errors.New("no metric counts the problem")
+				}
+				return nil
+			})
 
 			m.Signal(syscall.SIGTERM)
 			m.Again("--docker-forwarding")

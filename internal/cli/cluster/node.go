@@ -63,7 +63,7 @@ func (nc nodeCommands) nodeList() *cobra.Command {
 }
 
 func problemText(p client.HostProblem) string {
-	return command.OneLine(p.Detail + "; on its host, run: " + p.Remedy)
+	return command.OneLine(p.Detail + "; remedy on its host: " + p.Remedy)
 }
 
 func nodeTable(w io.Writer, all []client.Node, showLabels bool) {

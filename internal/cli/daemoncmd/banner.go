@@ -30,7 +30,7 @@ func (dc commands) banner(r *daemon.Ready) {
 		_, _ = io.WriteString(dc.Out, b.String())
 		return
 	}
-	b.WriteString(startText(r))
+	b.WriteString(startText(r) + problemsText(r))
 	fmt.Fprintf(&b, "Point the E2B SDK or CLI at it:\n\n  eval \"$(%s)\"\n\n", dc.sudoCommandLine("env", filepath.Dir(r.KeyFile)))
 	fmt.Fprintf(&b, "In a browser: %s\n\n", command.ConsoleURL(cmp.Or(r.BrowserURL, r.APIURL)))
 	b.WriteString(first)
@@ -39,12 +39,23 @@ func (dc commands) banner(r *daemon.Ready) {
 	_, _ = io.WriteString(dc.Out, b.String())
 }
 
+// problemsText lists the host's problems with their remedies.
+func problemsText(r *daemon.Ready) string {
+	var b strings.Builder
+	for _, p := range r.Problems {
+		fmt.Fprintf(&b, "Problem: %s\nRemedy:  %s\n\n", command.OneLine(p.Detail), command.OneLine(p.Remedy))
+	}
+	return b.String()
+}
+
 // startText describes the result of a server's start.
 func startText(r *daemon.Ready) string {
 	took := r.Took.Round(time.Millisecond)
 	switch {
 	case r.NoLeader:
 		return fmt.Sprintf("\nCloister is running (%s) as one of %d servers, but they have no leader yet: start the others. `cloister server ls` lists them.\n\n", took, r.Servers)
+	case len(r.Problems) > 0 && r.NoTemplate+r.TrialFailed+r.NoRoom == "":
+		return fmt.Sprintf("\nCloister is running (%s), but this host needs attention.\n\n", took)
 	case r.Servers > 0:
 		return fmt.Sprintf("\nCloister is ready (%s) as one of %d servers. `cloister server ls` lists them.\n\n", took, r.Servers)
 	case r.NoTemplate != "":
@@ -65,15 +76,18 @@ func startText(r *daemon.Ready) string {
 
 // memberBanner describes a joined host's role, and the commands to run next.
 func memberBanner(b *strings.Builder, r *daemon.Ready) {
-	m := r.Member
-	fmt.Fprintf(b, "\n%s is ready (%s): %s %s of cluster %s.\n", m.Name, r.Took.Round(time.Millisecond), m.Role, m.ID, command.ShortID(m.ClusterID))
+	m, state := r.Member, "ready"
+	if len(r.Problems) > 0 {
+		state = "running"
+	}
+	fmt.Fprintf(b, "\n%s is %s (%s): %s %s of cluster %s.\n", m.Name, state, r.Took.Round(time.Millisecond), m.Role, m.ID, command.ShortID(m.ClusterID))
 	switch {
 	case m.Refused != "":
 		fmt.Fprintf(b, "But %s.\n", m.Refused)
 	case !m.Connected:
 		fmt.Fprintf(b, "No server is reachable yet (%s); this host keeps retrying, and works standalone until then.\n", strings.Join(m.Servers, ", "))
 	}
-	b.WriteString("\n")
+	b.WriteString("\n" + problemsText(r))
 	if m.Role == "proxy" {
 		fmt.Fprintf(b, "Sandbox traffic: export E2B_SANDBOX_URL=%s\nOn this host: cloister status\n", r.ProxyURL)
 		return

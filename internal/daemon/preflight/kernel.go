@@ -181,13 +181,18 @@ func checkNamespaces(ctx context.Context, _ Settings) []Finding {
 	if !known {
 		limit = -1
 	}
-	cmd := exec.CommandContext(ctx, "true")
+	// Some hosts have no programs to run. Only execve, the last step, can fail with ENOTDIR.
+	cmd := exec.CommandContext(ctx, "/dev/null/none")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  unix.CLONE_NEWUSER | unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: 65534, Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: 65534, Size: 1}},
 	}
-	return []Finding{evalNamespaces(namespaceFacts{err: cmd.Run(), limit: limit})}
+	err := cmd.Run()
+	if errors.Is(err, unix.ENOTDIR) {
+		err = nil
+	}
+	return []Finding{evalNamespaces(namespaceFacts{err: err, limit: limit})}
 }
 
 func evalNamespaces(f namespaceFacts) Finding {
@@ -196,7 +201,7 @@ func evalNamespaces(f namespaceFacts) Finding {
 	case f.err == nil:
 		return ok(check, "user, mount, pid, network, ipc and uts namespaces can be created")
 	case f.limit == 0:
-		return fail(check, "user.max_user_namespaces is 0", "sysctl -w user.max_user_namespaces=65536")
+		return fail(check, "user.max_user_namespaces is 0: sandboxes cannot start", "sysctl -w user.max_user_namespaces=65536")
 	case errors.Is(f.err, unix.ENOSPC):
 		return fail(check, fmt.Sprintf("the namespace limit is reached: %v", f.err), "raise user.max_user_namespaces and user.max_net_namespaces with sysctl")
 	}
@@ -227,21 +232,20 @@ func checkEngine(ctx context.Context, _ Settings) []Finding {
 	return evalEngine(f)
 }
 
-// tryTrace starts a traced process and detaches from it.
+// tryTrace starts a traced process and kills it before its first instruction.
 func tryTrace(ctx context.Context) error {
 	runtime.LockOSThread() // a traced process belongs to the thread that started it
 	defer runtime.UnlockOSThread()
-	cmd := exec.CommandContext(ctx, "true")
+	cmd := exec.CommandContext(ctx, "/proc/self/exe")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Ptrace: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	var status unix.WaitStatus
 	_, err := unix.Wait4(cmd.Process.Pid, &status, 0, nil)
-	if err == nil && status.Stopped() {
-		err = unix.PtraceDetach(cmd.Process.Pid)
-	}
-	return errors.Join(err, cmd.Wait())
+	err = errors.Join(err, cmd.Process.Kill())
+	_ = cmd.Wait() // reports the signal
+	return err
 }
 
 func tryMemfd() error {

@@ -4,7 +4,10 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
+	"strings"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 )
@@ -24,6 +27,31 @@ func Problems(ctx context.Context, guests netip.Prefix, node string) []Finding {
 	}
 	exemptFromDocker(walls, &Settings{Range: guests, Node: node, NodeRuns: true})
 	return append(out, evalOutbound(walls, guests, link, gatherBootRules())...)
+}
+
+// KernelWatch finds the kernel settings that keep sandboxes from starting. The zero value is ready, and is safe for concurrent use.
+type KernelWatch struct {
+	// passed is a string with the sysctl values at which the probes last succeeded.
+	passed atomic.Value
+}
+
+// Problems returns the failed checks. Their probes start processes, so after a success they run again only if a sysctl has changed.
+func (k *KernelWatch) Problems(ctx context.Context) []Finding {
+	files, _ := filepath.Glob("/proc/sys/user/max_*_namespaces") // the pattern is valid
+	var values strings.Builder
+	for _, name := range append(files, "/proc/sys/kernel/yama/ptrace_scope", "/proc/sys/vm/memfd_noexec") {
+		values.Write(readFile(name))
+	}
+	if k.passed.Load() == values.String() {
+		return nil
+	}
+	ctx = context.WithoutCancel(ctx) // a canceled probe would count as a problem
+	all := slices.Concat(checkNamespaces(ctx, Settings{}), checkEngine(ctx, Settings{}))
+	failed := slices.DeleteFunc(all, func(f Finding) bool { return f.Level != LevelFail })
+	if len(failed) == 0 {
+		k.passed.Store(values.String())
+	}
+	return failed
 }
 
 // defaultLink returns the interface that leads to the internet, or "" on an offline host.

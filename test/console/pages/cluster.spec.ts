@@ -3,6 +3,17 @@ import { ada, go, clickRowAction, row } from './people.ts'
 
 test.use({ storageState: ada })
 
+test('shows a host problem and its remedy', async ({ page }) => {
+  const problem = { check: 'firewall', detail: 'ufw drops forwarded packets', remedy: 'ufw route allow in on clo+' }
+  const listed = page.waitForResponse('**/v1/nodes')
+  await page.goto('nodes')
+  const nodes: object[] = await (await listed).json()
+  await page.route('**/v1/nodes', route => route.fulfill({ json: nodes.map(node => ({ ...node, problems: [problem] })) }))
+  await page.goto('./')
+  await page.getByRole('link', { name: `On node1, ${problem.detail}` }).click()
+  await expect(page.getByText(problem.remedy)).toBeVisible()
+})
+
 test('cordons, uncordons and labels a node', async ({ page }) => {
   await page.goto('nodes')
   await row(page, 'node1').getByRole('link').click()

@@ -8,7 +8,7 @@ import { events, nodes } from '../api/queries'
 import { act } from '../parts/act'
 import { RelativeTime } from '../parts/age'
 import { confirmAction } from '../parts/confirm'
-import { Copied } from '../parts/copy'
+import { Command, Copied } from '../parts/copy'
 import { cores, shell, size } from '../parts/format'
 import { Load } from '../parts/load'
 import { Empty } from '../parts/message'
@@ -104,6 +104,16 @@ function Details({ node }: { node: Node }) {
   const unschedulable = node.cordon_reason || node.disk_pressure
   return (
     <div className="panels">
+      {node.problems?.map(({ detail, remedy }) => (
+        <Panel key={detail + remedy} title={t.nodes.problem} wide>
+          <Facts
+            of={[
+              [t.nodes.cause, detail],
+              [t.nodes.remedy, <Command key="remedy" text={remedy} />],
+            ]}
+          />
+        </Panel>
+      ))}
       {node.drain && <Drain node={node} />}
       <Utilization node={node.id} />
       <Panel

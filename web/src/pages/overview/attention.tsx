@@ -73,6 +73,7 @@ function ofNode(node: Schema<'Node'>, now: number): Problem[] {
     ] as const)
       if (part >= 0.9) add(name, 'lost', t.overview.nodeBusy(node.name, name, percent(part)))
   if (node.disk_pressure) add('disk', 'lost', t.overview.nodeDisk(node.name, node.disk_pressure))
+  for (const { detail, remedy } of node.problems ?? []) add(detail + remedy, 'failed', t.overview.nodeProblem(node.name, detail))
   if (node.drain?.stuck) add('drain', 'lost', t.overview.nodeStuck(node.name, node.drain.stuck))
   if (node.clock_ahead_seconds) add('clock', 'lost', t.overview.nodeClock(node.name, node.clock_ahead_seconds))
   return out

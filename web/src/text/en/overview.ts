@@ -17,6 +17,7 @@ export const overview = {
   nodeBusy: (name: string, resource: string, part: string) => `${resource} usage on ${name} is ${part}`,
   nodeDown: (name: string, span: string, count: number) =>
     `${name} has been unreachable for ${span}${count ? ` (${plural(count, 'sandbox', 'sandboxes')})` : ''}`,
+  nodeProblem: (name: string, detail: string) => `On ${name}, ${detail}`,
   nodeDisk: (name: string, why: string) => `${name} is unschedulable: ${why}`,
   nodeStuck: (name: string, why: string) => `The drain of ${name} is stalled: ${why}`,
   nodeClock: (name: string, seconds: number) =>
