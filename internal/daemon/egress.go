@@ -15,7 +15,7 @@ func (d *daemon) withEgress(n *nodeRole, networks *overlay.Node) (*egress.Node, 
 	}
 	return egress.New(egress.Config{
 		Network: networks, Dir: d.path("node", "egress"), Program: selfExe, Log: d.log,
-		Settings: filter.Settings{Resolvers: resolvers(d.cfg), Blocked: append(d.cfg.DeniedRanges(), d.cfg.Range(), d.cfg.Overlay()), Roots: roots},
+		Settings: filter.Settings{Resolvers: networks.Resolvers(), Blocked: append(d.cfg.DeniedRanges(), d.cfg.Range(), d.cfg.Overlay()), Roots: roots},
 		Confine:  func(name string, pid int) error { return n.engine.ConfineHelper(name, egress.ProcessMemory, pid) },
 		Knows:    func(id types.SandboxID) bool { return n.agent.Knows(id) || n.vms.Has(types.VMID(id)) },
 	}), nil

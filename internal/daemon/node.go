@@ -95,7 +95,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressFilter: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
-	cfg.Problems = parts.host.last
+	cfg.Problems, cfg.Resolvers = parts.host.last, parts.network.Resolvers
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
 		return err
@@ -200,15 +200,16 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	if err != nil {
 		return nil, fmt.Errorf("open engine: %w", err)
 	}
+	servers := resolvers(d.cfg)
 	networks, err := guestnet.New(guestnet.Config{
-		Range: d.cfg.Range(), Name: string(id), PoolSize: d.cfg.PoolMax / 2, Resolvers: resolvers(d.cfg),
+		Range: d.cfg.Range(), Name: string(id), PoolSize: d.cfg.PoolMax / 2, Resolvers: servers,
 		Denied: d.cfg.DeniedRanges(), MaxConnections: maxConnections, Logger: d.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open network: %w", err)
 	}
 	between, err := overlay.New(overlay.Config{
-		Manager: networks, Dir: d.path("node"), Listen: d.cfg.OverlayAddr, Advertise: d.overlayAddress, Resolvers: resolvers(d.cfg), Program: selfExe,
+		Manager: networks, Dir: d.path("node"), Listen: d.cfg.OverlayAddr, Advertise: d.overlayAddress, Resolvers: servers, Program: selfExe,
 		Confine: func(pid int) error { return eng.ConfineHelper("tunnel", overlay.ProcessMemory, pid) }, Log: d.log,
 		Dial: d.dialViaServer, MemberOf: link.MemberFrom,
 	})
@@ -280,7 +281,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 	}
 	return agent.Config{
 		Name: d.cfg.NodeName, Version: d.version, Architecture: runtime.GOARCH, Kernel: kernel(),
-		Capacity: capacity, ScratchDir: d.path("node", "scratch"), Resolvers: resolvers(d.cfg),
+		Capacity: capacity, ScratchDir: d.path("node", "scratch"),
 		FilesDir: d.path("node", "files"), VolumesDir: d.path("node", "volumes"), StorageDirs: d.cfg.StorageDirs, StoragePlugins: d.cfg.StoragePlugins,
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
@@ -313,6 +314,7 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	loops.Go(func() error { return n.network.Run(ctx) })
 	loops.Go(func() error { return n.agent.Run(ctx) })
 	loops.Go(func() error { n.host.run(ctx); return nil })
+	loops.Go(func() error { n.followResolvers(ctx); return nil })
 	return nil
 }
 

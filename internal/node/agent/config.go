@@ -42,8 +42,8 @@ type Config struct {
 	Capacity types.Resources
 	// ScratchDir is a directory on the file system that stores what guests write.
 	ScratchDir string
-	// Resolvers are the DNS servers of sandboxes. If it is empty, sandboxes use those of their image.
-	Resolvers []netip.Addr
+	// Resolvers returns the DNS servers of sandboxes. If it is nil, sandboxes use those of their image.
+	Resolvers func() []netip.Addr
 	// NetworkPrefixes returns the node's parts of overlay-range. It may be nil.
 	NetworkPrefixes func() []netip.Prefix
 

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -205,7 +206,7 @@ type initBody struct {
 
 // identityOf returns the settings that do not depend on who claims the sandbox. Each of them makes the guest agent write files.
 func (gs *guests) identityOf(id types.SandboxID, template types.TemplateID) initBody {
-	return initBody{Timestamp: now(), Hostname: string(id), Resolvers: gs.cfg.Resolvers, SandboxID: string(id), TemplateID: string(template)}
+	return initBody{Timestamp: now(), Hostname: string(id), Resolvers: gs.resolvers(), SandboxID: string(id), TemplateID: string(template)}
 }
 
 // omitSent omits the settings that the guest agent has already received. The agent keeps the values of omitted fields.
@@ -213,7 +214,10 @@ func (b *initBody) omitSent(told *initBody) {
 	if b.SandboxID != told.SandboxID {
 		return
 	}
-	b.SandboxID, b.Hostname, b.Resolvers = "", "", nil // chosen by the node, and unchanged
+	b.SandboxID, b.Hostname = "", "" // chosen by the node, and unchanged
+	if slices.Equal(b.Resolvers, told.Resolvers) {
+		b.Resolvers = nil // the user may have edited the file
+	}
 	if b.TemplateID == told.TemplateID {
 		b.TemplateID = ""
 	}
@@ -237,6 +241,7 @@ func (gs *guests) sendIdentity(ctx context.Context, in *instance, g *guestConn, 
 		return fmt.Errorf("send identity to sandbox %s: %w", in.id, err)
 	}
 	in.setSentInit(&b)
+	in.setResolvers(b.Resolvers)
 	return nil
 }
 
@@ -298,6 +303,7 @@ func (gs *guests) initGuest(ctx context.Context, in *instance, g *guestConn) err
 		return fmt.Errorf("find the services of sandbox %s: %w", in.id, err)
 	}
 	told := in.takeSentInit()
+	told.Resolvers = r.Resolvers
 	b.omitSent(&told)
 	body, err := json.Marshal(b) //nolint:gosec // the token is for the guest agent
 	if err != nil {
@@ -320,6 +326,7 @@ func (gs *guests) initGuest(ctx context.Context, in *instance, g *guestConn) err
 	if err != nil {
 		return fmt.Errorf("set up sandbox %s: %w", in.id, err)
 	}
+	in.setResolvers(b.Resolvers)
 	return nil
 }
 

@@ -32,7 +32,7 @@ func (rg *registry) moveManifestOf(in *instance) (*agentv1.Parcel, error) {
 	}
 	return &agentv1.Parcel{
 		Left: left, Sandbox: wire.SandboxToWire(&r.Sandbox), ImageDigest: r.ImageDigest, Checkpoint: saved,
-		Guest:   wire.GuestToWire(r.Guest),
+		Guest: wire.GuestToWire(r.Guest), Resolvers: resolversToWire(r.Resolvers),
 		TokenOf: string(r.TokenOf), IdempotencyKey: r.IdempotencyKey, Source: r.Source, Ancestors: r.Ancestors, Running: r.WasRunning,
 	}, nil
 }
@@ -45,7 +45,7 @@ func (mv *mover) fromMoveManifest(p *agentv1.Parcel, generation int64) (*journal
 		return nil, err
 	}
 	r := &journal.Record{
-		Sandbox: s, Guest: wire.GuestFromWire(p.GetGuest()), TokenOf: types.SandboxID(p.GetTokenOf()),
+		Sandbox: s, Guest: wire.GuestFromWire(p.GetGuest()), TokenOf: types.SandboxID(p.GetTokenOf()), Resolvers: resolversFromWire(p.GetResolvers()),
 		IdempotencyKey: p.GetIdempotencyKey(), Source: p.GetSource(), Ancestors: p.GetAncestors(), WasRunning: p.GetRunning(),
 	}
 	r.AutoPauseKind = wire.CheckpointKind(b.GetAutoPauseKind())

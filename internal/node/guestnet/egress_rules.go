@@ -78,8 +78,9 @@ func (r ruleSet) egressChains() []chain {
 		logTo(at.LogGroup, types.EgressAllowed), logTo(at.MeterGroup, types.EgressAllowed))}
 	return []chain{
 		{name: chainRefuse, rules: refuse},
+		r.formerChain(),
 		// After "inward", so that the members of a network keep their DNS server.
-		{"divert", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 1, r.divert()},
+		{"divert", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 1, append(r.jumpToFormer(), r.divert()...)},
 		{"allowed", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource - 1, allowed},
 		sealedChain(),
 		r.filterOutputChain(),

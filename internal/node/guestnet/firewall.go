@@ -35,6 +35,8 @@ type firewall struct {
 	interlock interlock
 	permits   map[string]permit
 	built     bool
+	// inspected means that the host has been read for the first table.
+	inspected bool
 	// egressErr is why the table lacks the chains for outbound rules.
 	egressErr error
 	// localMembers maps the overlay addresses of local members to their links, and remoteMembers maps those of remote members to their networks. applied
@@ -159,6 +161,10 @@ func (f *firewall) ensure() error {
 // replace replaces the whole table. If the kernel lacks what outbound rules need, the table drops all traffic of links with rules. The
 // caller holds mu.
 func (f *firewall) replace() error {
+	if !f.inspected {
+		f.inspected = true
+		f.inheritResolvers()
+	}
 	f.rules.egress = true
 	if f.egressErr = f.writeWithLimit(); f.egressErr == nil {
 		return nil

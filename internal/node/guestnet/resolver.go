@@ -2,11 +2,13 @@ package guestnet
 
 import (
 	"bytes"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -23,13 +25,13 @@ const (
 // the host. If resolv.conf lists only a local stub, it uses the upstream servers of systemd-resolved. If there are none, it returns
 // fallback.
 func Resolvers(fallback []netip.Addr) []netip.Addr {
-	local := localAddrs()
 	for _, path := range []string{resolverFile, upstreamFile} {
 		data, err := os.ReadFile(path) //nolint:gosec // one of two constants
 		if err != nil {
 			continue
 		}
-		if usable := usableResolvers(parseResolvers(data), local); len(usable) > 0 {
+		listed := parseResolvers(data)
+		if usable := usableResolvers(listed, localAmong(listed)); len(usable) > 0 {
 			return usable
 		}
 	}
@@ -63,19 +65,10 @@ func usableResolvers(all, local []netip.Addr) []netip.Addr {
 	return out
 }
 
-// localAddrs returns this host's addresses.
-func localAddrs() []netip.Addr {
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil // then no server is filtered out
-	}
-	var out []netip.Addr
-	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok {
-			if addr, ok := netip.AddrFromSlice(n.IP); ok {
-				out = append(out, addr.Unmap())
-			}
-		}
-	}
-	return out
+// localAmong returns the addresses that belong to this host. Listing all of its addresses would take longer with each sandbox.
+func localAmong(addrs []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
+		routes, err := netlink.RouteGet(a.AsSlice())
+		return err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL
+	})
 }

@@ -32,7 +32,8 @@ type ruleSet struct {
 	plan        plan
 	denied      []netip.Prefix
 	resolvers   []netip.Addr
-	connections int // limit on one guest's tracked connections; 0 means none
+	former      []netip.Addr // earlier resolvers
+	connections int          // limit on one guest's tracked connections; 0 means none
 	all         connBuckets
 	overlay     Overlay
 	exposure    Exposure
@@ -72,7 +73,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 	out := map[*nftables.Set][]nftables.SetElement{
 		{Table: t, Name: setGuests, KeyType: pair}:                 nil,
 		{Table: t, Name: setInternet, KeyType: ifname}:             nil,
-		{Table: t, Name: setResolvers, KeyType: addr}:              addrElements(r.resolvers),
+		{Table: t, Name: setResolvers, KeyType: addr}:              addrElements(r.knownResolvers()),
 		{Table: t, Name: setDenied, KeyType: addr, Interval: true}: spanElements(r.deniedSpans()),
 		{Table: t, Name: setRange, KeyType: addr, Interval: true}:  intervalElements([]netip.Prefix{r.plan.prefix}),
 	}
@@ -128,6 +129,9 @@ func (r ruleSet) chains() []chain {
 			rule(verdict(expr.VerdictDrop)),
 		})},
 		{"forward", nftables.ChainTypeFilter, nftables.ChainHookForward, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.forward, [][]expr.Any{
+			// The route's MTU may have dropped below the one that the guest started with.
+			rule(iif(expr.CmpOpEq, r.plan.own()), clampMSS()),
+			rule(oif(expr.CmpOpEq, r.plan.own()), clampMSS()),
 			rule(iif(expr.CmpOpEq, r.plan.own()), oif(expr.CmpOpEq, linkPrefix), verdict(expr.VerdictDrop)),
 		}, r.openRule(iif(expr.CmpOpEq, r.plan.own())), r.forwardOut(), [][]expr.Any{
 			rule(oif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),

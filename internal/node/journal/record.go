@@ -49,6 +49,8 @@ type Record struct {
 	IdempotencyKey string `json:"idempotency_key,omitempty"`
 	// Network is how the host reaches the sandbox. It is zero until the sandbox has a network.
 	Network Network `json:"network,omitzero"`
+	// Resolvers are the DNS servers that the guest last received. It is empty if they are unknown.
+	Resolvers []netip.Addr `json:"resolvers,omitempty"`
 	// Ending is the sandbox's final state. It is set when the sandbox starts stopping.
 	Ending Ending `json:"ending,omitzero"`
 	// Lines are the latest lifecycle events, oldest first, at most 32.

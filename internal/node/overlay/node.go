@@ -33,7 +33,7 @@ type Config struct {
 	Listen string
 	// Advertise returns the HOST:PORT at which other nodes can currently reach that port, or "" if they cannot. It may be nil.
 	Advertise func() string
-	// Resolvers are the upstream DNS servers.
+	// Resolvers are the upstream DNS servers. In a Node, mu guards them.
 	Resolvers []netip.Addr
 	// Dial connects to another node's peer endpoint through a server, and MemberOf identifies the caller of such a request. If Dial is nil,
 	// there is no relay, and nodes must reach each other directly.
@@ -125,6 +125,24 @@ func New(cfg Config) (*Node, error) {
 		cfg.Log.Warn("this node cannot run sandboxes in networks", slog.Any("err", n.refused))
 	}
 	return n, nil
+}
+
+// Resolvers returns the current upstream DNS servers.
+func (n *Node) Resolvers() []netip.Addr {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.cfg.Resolvers
+}
+
+// SetResolvers replaces them. See guestnet.Manager.
+func (n *Node) SetResolvers(servers []netip.Addr) error {
+	if err := n.Manager.SetResolvers(servers); err != nil {
+		return err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.cfg.Resolvers = servers
+	return nil
 }
 
 // wake triggers a sync of the tunnel in Run.

@@ -186,7 +186,7 @@ func nameOf(text string, p types.Project) (name string, below bool) {
 // forward forwards a query to the upstream servers. It requires internet access or an outbound rule, because DNS queries can exfiltrate data.
 func (r *resolver) forward(who *attached, q *dns.Msg, network string) *dns.Msg {
 	if who.rules != nil {
-		m, d := who.rules.Resolve(q, r.node.cfg.Resolvers, func(q *dns.Msg, servers []netip.Addr) *dns.Msg { return r.exchange(q, network, servers) })
+		m, d := who.rules.Resolve(q, r.node.Resolvers(), func(q *dns.Msg, servers []netip.Addr) *dns.Msg { return r.exchange(q, network, servers) })
 		if e, logged := d.LogEntry(q, m); logged && r.node.logQuery != nil {
 			r.node.logQuery(who.guest, e)
 		}
@@ -195,7 +195,7 @@ func (r *resolver) forward(who *attached, q *dns.Msg, network string) *dns.Msg {
 	if !who.internet {
 		return refusal(q, dns.RcodeRefused)
 	}
-	return r.exchange(q, network, r.node.cfg.Resolvers)
+	return r.exchange(q, network, r.node.Resolvers())
 }
 
 // exchange returns the first response of the servers.

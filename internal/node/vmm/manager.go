@@ -52,7 +52,7 @@ type Config struct {
 	Cgroups   groups
 	Networks  networks
 	Capacity  capacity
-	Resolvers []netip.Addr
+	Resolvers func() []netip.Addr
 	// MemoryBytes is the physical memory for guests, and MemoryOvercommit the setting overcommit-vm-memory.
 	MemoryBytes      int64
 	MemoryOvercommit float64

@@ -3,6 +3,7 @@ package vmm
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"os"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -29,8 +30,17 @@ func (r *record) netdev() string {
 	return "user,id=net0"
 }
 
+// resolvers returns the node's current DNS servers.
+func (m *instance) resolvers() []netip.Addr {
+	if m.cfg.Resolvers == nil {
+		return nil
+	}
+	return m.cfg.Resolvers()
+}
+
 func (m *instance) openTap(at *guestnet.Attachment) (tap *os.File, err error) {
-	err = jail.InNetwork(at.NetNS, func() (err error) { tap, err = lan.Open(at.GuestAddr, m.cfg.Resolvers); return err })
+	servers := m.resolvers()
+	err = jail.InNetwork(at.NetNS, func() (err error) { tap, err = lan.Open(at.GuestAddr, servers); return err })
 	return tap, err
 }
 

@@ -210,7 +210,7 @@ func (m *instance) spawn(rec *record, at *guestnet.Attachment, output *os.File) 
 	}
 	held := rec.DiskBytes * int64(1+rec.SnapshotLimit)
 	spec.MaxFileBytes = held + held/tablesPart + tablesMinBytes
-	spec.Binds, spec.Output, spec.Files, spec.NetNS, spec.Resolvers = m.binds(rec), output, sockets, at.NetNS, m.cfg.Resolvers
+	spec.Binds, spec.Output, spec.Files, spec.NetNS, spec.Resolvers = m.binds(rec), output, sockets, at.NetNS, m.resolvers()
 	spec.Ping = !rec.inNetwork() // QEMU's user network forwards the guest's pings through echo sockets
 	if m.tools.Accel == AccelKVM {
 		spec.Devices = []string{kvmDevice}

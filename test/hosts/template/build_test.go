@@ -115,7 +115,7 @@ func start(t *testing.T) *node {
 	saves, err := checkpoint.New(filepath.Join(dir, "snapshots"), log)
 	must(t, err)
 	a, err := agent.New(agent.Config{
-		Name: "builder", ScratchDir: filepath.Join(dir, "scratch"), FilesDir: filepath.Join(dir, "files"), WarmMax: -1, Resolvers: resolvers,
+		Name: "builder", ScratchDir: filepath.Join(dir, "scratch"), FilesDir: filepath.Join(dir, "files"), WarmMax: -1, Resolvers: func() []netip.Addr { return resolvers },
 	}, agent.Deps{
 		Journal: jr, Engine: eng, Network: between, Images: images, Snapshots: saves, Server: server{}, Registerer: prometheus.NewRegistry(), Logger: log,
 	})

@@ -2308,7 +2308,9 @@ type Parcel struct {
 	// timeout or is not to run.
 	Left *durationpb.Duration `protobuf:"bytes,9,opt,name=left,proto3" json:"left,omitempty"`
 	// As in the node's own record. Nodes before 0.3 send none.
-	Ancestors     []string `protobuf:"bytes,10,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	Ancestors []string `protobuf:"bytes,10,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	// The DNS servers that the guest last received. Empty if they are unknown.
+	Resolvers     []string `protobuf:"bytes,11,rep,name=resolvers,proto3" json:"resolvers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2409,6 +2411,13 @@ func (x *Parcel) GetLeft() *durationpb.Duration {
 func (x *Parcel) GetAncestors() []string {
 	if x != nil {
 		return x.Ancestors
+	}
+	return nil
+}
+
+func (x *Parcel) GetResolvers() []string {
+	if x != nil {
+		return x.Resolvers
 	}
 	return nil
 }
@@ -8178,7 +8187,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"0\n" +
 	"\rStoreResponse\x12\x1f\n" +
 	"\vmoved_bytes\x18\x01 \x01(\x03R\n" +
-	"movedBytes\"\x80\x03\n" +
+	"movedBytes\"\x9e\x03\n" +
 	"\x06Parcel\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12!\n" +
 	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\x124\n" +
@@ -8192,7 +8201,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\arunning\x18\b \x01(\bR\arunning\x12-\n" +
 	"\x04left\x18\t \x01(\v2\x19.google.protobuf.DurationR\x04left\x12\x1c\n" +
 	"\tancestors\x18\n" +
-	" \x03(\tR\tancestors\"\x9d\x01\n" +
+	" \x03(\tR\tancestors\x12\x1c\n" +
+	"\tresolvers\x18\v \x03(\tR\tresolvers\"\x9d\x01\n" +
 	"\rDepartRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
 	"\x05grace\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x125\n" +
