@@ -183,9 +183,6 @@ func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole, cfg standalo
 	return err
 }
 
-// maxConnections limits each sandbox's entries in the host's conntrack table, which all sandboxes share.
-const maxConnections = 4096
-
 // nodeParts builds the engine and the network, whose host resources are named after the node ID.
 func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (*nodeRole, error) {
 	exe, err := d.binaries.sentryPath(ctx)
@@ -203,7 +200,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	servers := resolvers(d.cfg)
 	networks, err := guestnet.New(guestnet.Config{
 		Range: d.cfg.Range(), Name: string(id), PoolSize: d.cfg.PoolMax / 2, Resolvers: servers,
-		Denied: d.cfg.DeniedRanges(), MaxConnections: maxConnections, Logger: d.log,
+		Denied: d.cfg.DeniedRanges(), MaxConnections: d.cfg.SandboxConnections, Logger: d.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open network: %w", err)

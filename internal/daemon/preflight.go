@@ -34,7 +34,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 		Incoming: incoming(cfg),
 		Secrets:  append([]string{filepath.Join(cfg.DataDir, "admin.key")}, cfg.SecretFiles()...),
 	}
-	s.Clustered = clustered(cfg)
+	s.Clustered, s.NoConnectionLimit = clustered(cfg), cfg.SandboxConnections == 0
 	if cfg.TLSCert != "" {
 		s.Certificate = func() (time.Time, error) {
 			cert, err := proxy.LoadCertificate(cfg.TLSCert, cfg.TLSKey, nil)

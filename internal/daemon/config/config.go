@@ -145,7 +145,8 @@ type Config struct {
 	Resolvers     []string `name:"resolvers" help:"IPv4 addresses of the DNS servers for sandboxes; default: those of the host"`
 	EgressCAFile  string   `name:"egress-ca-file" help:"PEM file with CAs that verify hosts with injected headers, in addition to the CAs of the node's host"`
 
-	DockerForwarding bool `name:"docker-forwarding" help:"if Docker has set the iptables FORWARD policy to DROP, append rules that accept the traffic of this node's own interfaces; false removes them"`
+	DockerForwarding   bool `name:"docker-forwarding" help:"if Docker has set the iptables FORWARD policy to DROP, append rules that accept the traffic of this node's own interfaces; false removes them"`
+	SandboxConnections int  `name:"sandbox-connections" help:"maximum entries of one sandbox or VM in the host's connection tracking table; 0 waives the limit, for kernels without nft_connlimit"`
 
 	OIDCIssuer          string   `name:"oidc-issuer" group:"Users" help:"issuer URL of the OpenID Connect provider for single sign-on"`
 	OIDCClientID        string   `name:"oidc-client-id" help:"OIDC client ID for the CLI; register it as a native client"`
@@ -217,7 +218,8 @@ func Default() *Config {
 		SchedulerMaxCreating: 1000, SchedulerMaxFailures: 5, SchedulerFailureHalfLife: 30 * time.Second,
 		LifecyclePauseGrace: 5 * time.Second, LifecycleRecheck: time.Second,
 		NodeHeartbeat: 2 * time.Second, NodeDownAfter: 15 * time.Second,
-		DockerForwarding: true, NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
+		DockerForwarding: true, SandboxConnections: 4096,
+		NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
 		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ProxyDrainDelay: 5 * time.Second,
 		EventRetention: 30 * 24 * time.Hour, MaxEvents: 1_000_000, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
 	}

@@ -158,6 +158,9 @@ func (c *Config) validateNetwork() error {
 	if _, err := c.EgressRoots(); err != nil {
 		errs = append(errs, err)
 	}
+	if c.SandboxConnections < 0 || c.SandboxConnections > 1<<24 {
+		errs = append(errs, fmt.Errorf("sandbox-connections %d: expected 0 (no limit) to %d", c.SandboxConnections, 1<<24))
+	}
 	for _, r := range c.Resolvers {
 		if a, err := netip.ParseAddr(r); err != nil || !a.Is4() || a.IsLoopback() {
 			errs = append(errs, fmt.Errorf("resolvers: %q: expected IPv4 addresses that sandboxes can reach, not loopback", r))

@@ -28,13 +28,15 @@ var guestLink = regexp.MustCompile(`^` + guestLinks + `([a-z0-9]{12}|-[a-z0-9]{6
 func IsGuestLink(name string) bool { return guestLink.MatchString(name) }
 
 // networkFacts is the result of creating an interface and a table in a temporary namespace.
-type networkFacts struct{ space, link, table error }
+type networkFacts struct{ space, link, table, limit error }
 
-func checkNftables(context.Context, Settings) []Finding {
+func checkNftables(_ context.Context, s Settings) []Finding {
 	var f networkFacts
 	f.space = inFreshNetwork(func() error {
 		f.link = tryLink()
-		f.table = tryTable()
+		if f.table = tryTable(!s.NoConnectionLimit); f.table != nil && tryTable(false) == nil {
+			f.table, f.limit = nil, f.table
+		}
 		return nil
 	})
 	return evalNetwork(f)
@@ -49,8 +51,8 @@ func tryLink() error {
 	return nl.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "probe0"}, PeerName: "probe1"})
 }
 
-// tryTable creates a table with each kind of rule that a node uses.
-func tryTable() error {
+// tryTable creates a table with each kind of rule that a node needs.
+func tryTable(withLimit bool) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err
@@ -65,8 +67,7 @@ func tryTable() error {
 	})
 	conn.AddRule(&nftables.Rule{Table: t, Chain: early, Exprs: []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
-		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(expr.CtStateBitINVALID)},
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	}})
 	conn.AddRule(&nftables.Rule{Table: t, Chain: early, Exprs: []expr.Any{
@@ -74,14 +75,16 @@ func tryTable() error {
 		&expr.Lookup{SourceRegister: 1, SetName: denied.Name, SetID: denied.ID},
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	}})
-	conn.AddRule(&nftables.Rule{Table: t, Chain: early, Exprs: []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
-		&expr.Dynset{
-			SrcRegKey: 1, SetName: tracked.Name, SetID: tracked.ID, Operation: unix.NFT_DYNSET_OP_ADD,
-			Exprs: []expr.Any{&expr.Connlimit{Count: 1, Flags: expr.NFT_CONNLIMIT_F_INV}},
-		},
-		&expr.Verdict{Kind: expr.VerdictDrop},
-	}})
+	if withLimit {
+		conn.AddRule(&nftables.Rule{Table: t, Chain: early, Exprs: []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
+			&expr.Dynset{
+				SrcRegKey: 1, SetName: tracked.Name, SetID: tracked.ID, Operation: unix.NFT_DYNSET_OP_ADD,
+				Exprs: []expr.Any{&expr.Connlimit{Count: 1, Flags: expr.NFT_CONNLIMIT_F_INV}},
+			},
+			&expr.Verdict{Kind: expr.VerdictDrop},
+		}})
+	}
 	late := conn.AddChain(&nftables.Chain{
 		Name: "late", Table: t, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource,
 	})
@@ -106,13 +109,17 @@ func evalNetwork(f networkFacts) []Finding {
 	if f.space != nil {
 		return []Finding{fail("nftables", fmt.Sprintf("not tested: %v", f.space), "run as root, on a kernel with network namespaces")}
 	}
-	link, table := ok("links", "veth interfaces can be created"), ok("nftables", "sets, FIB lookups, connection tracking, connection limits and NAT work")
+	link, table := ok("links", "veth interfaces can be created"), ok("nftables", "the kernel accepts the required rules")
 	if f.link != nil {
 		link = fail("links", fmt.Sprintf("cannot create a veth interface: %v", f.link), "modprobe veth (CONFIG_VETH)")
 	}
 	if f.table != nil {
 		table = fail("nftables", fmt.Sprintf("cannot create a table with the required rules: %v", f.table),
-			"modprobe -a nf_tables nft_ct nft_connlimit nft_fib_inet nft_masq nft_chain_nat (CONFIG_NF_TABLES_INET, CONFIG_NFT_CT, CONFIG_NFT_CONNLIMIT, CONFIG_NFT_FIB_INET, CONFIG_NFT_MASQ)")
+			"modprobe -a nf_tables nft_ct nft_masq nft_chain_nat (CONFIG_NF_TABLES_INET, CONFIG_NFT_CT, CONFIG_NFT_MASQ)")
+	}
+	if f.limit != nil {
+		table = fail("nftables", fmt.Sprintf("cannot limit the connections of sandboxes: %v", f.limit),
+			"modprobe nft_connlimit (CONFIG_NFT_CONNLIMIT), or set sandbox-connections to 0: one sandbox can then fill the host's connection tracking table")
 	}
 	return []Finding{link, table}
 }

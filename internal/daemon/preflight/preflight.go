@@ -72,6 +72,8 @@ type Settings struct {
 	Node string
 	// DockerForwarding means that a node exempts its links from Docker's forward policy.
 	DockerForwarding bool
+	// NoConnectionLimit means that the node does not need nft_connlimit.
+	NoConnectionLimit bool
 	// Range is the guests' address range.
 	Range netip.Prefix
 	// Secrets are files that only root should be able to read. Missing files are ignored.

@@ -320,8 +320,8 @@ func TestEvalNetwork(t *testing.T) {
 	}{
 		"works":            {evalNetwork(networkFacts{})[1], want{LevelOK, "work"}},
 		"no veth":          {evalNetwork(networkFacts{link: unix.EOPNOTSUPP})[0], want{LevelFail, "modprobe veth"}},
-		"no nftables":      {evalNetwork(networkFacts{table: unix.ENOENT})[1], want{LevelFail, "nft_fib_inet"}},
-		"no connlimit":     {evalNetwork(networkFacts{table: unix.ENOENT})[1], want{LevelFail, "nft_connlimit"}},
+		"no nftables":      {evalNetwork(networkFacts{table: unix.ENOENT})[1], want{LevelFail, "nf_tables"}},
+		"no connlimit":     {evalNetwork(networkFacts{limit: unix.ENOENT})[1], want{LevelFail, "nft_connlimit"}},
 		"no namespace":     {evalNetwork(networkFacts{space: unix.EPERM})[0], want{LevelFail, "root"}},
 		"64 KiB pages":     {evalArm64(64<<10, false)[0], want{LevelFail, "64 KiB"}},
 		"signed pointers":  {evalArm64(4<<10, true)[0], want{LevelWarn, "branch protection"}},

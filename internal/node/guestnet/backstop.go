@@ -49,8 +49,8 @@ func (f *firewall) reseal() error {
 }
 
 // sealedChain rejects what a sealed link sends to the outside. Routing would drop it silently, before the chain "forward".
-func sealedChain() chain {
-	rules := [][]expr.Any{rule(lookup(expr.MetaKeyIIFNAME, setSealed, false), toHost(expr.CmpOpNeq), refuse())}
+func (r ruleSet) sealedChain() chain {
+	rules := [][]expr.Any{rule(lookup(expr.MetaKeyIIFNAME, setSealed, false), r.toHost(expr.CmpOpNeq), refuse())}
 	return chain{"sealed", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 2, rules}
 }
 
@@ -66,7 +66,7 @@ func (r ruleSet) filterOutputChain() chain {
 		rule(r.toResolver(unix.IPPROTO_UDP), accept),
 		rule(r.toResolver(unix.IPPROTO_TCP), accept),
 		rule(opened, ipv4(expr.CmpOpNeq), refuse()),
-		rule(opened, toHost(expr.CmpOpEq), refuse()),
+		rule(opened, r.toHost(expr.CmpOpEq), refuse()),
 		rule(opened, destination(setDenied), refuse()),
 		rule(opened, destination(setRange), refuse()),
 	}
@@ -74,12 +74,4 @@ func (r ruleSet) filterOutputChain() chain {
 		rules = append(rules, rule(opened, r.toOverlay(), refuse()))
 	}
 	return chain{"filter_output", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityMangle, rules} // before DNAT
-}
-
-// toHost matches by whether the destination is an address of the host.
-func toHost(op expr.CmpOp) []expr.Any {
-	return []expr.Any{
-		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: op, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
-	}
 }

@@ -82,7 +82,7 @@ func (r ruleSet) egressChains() []chain {
 		// After "inward", so that the members of a network keep their DNS server.
 		{"divert", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 1, append(r.jumpToFormer(), r.divert()...)},
 		{"allowed", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource - 1, allowed},
-		sealedChain(),
+		r.sealedChain(),
 		r.filterOutputChain(),
 	}
 }

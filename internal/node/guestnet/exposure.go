@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
@@ -128,14 +127,6 @@ func (r ruleSet) shown() []expr.Any {
 	return slices.Concat(r.toOverlay(), loadGroup(16, 1), []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: setShown}})
 }
 
-// fromThisHost matches packets from this host's own processes.
-func fromThisHost() []expr.Any {
-	return []expr.Any{
-		&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
-	}
-}
-
 // hostRules lets this host's processes reach members: local ones through their links, and remote ones through the tunnel, with the
 // host's overlay address as the source.
 func (r ruleSet) hostRules() (out chain, outside [][]expr.Any) {
@@ -147,8 +138,8 @@ func (r ruleSet) hostRules() (out chain, outside [][]expr.Any) {
 		rule(r.shown(), translate(16, setInward, expr.NATTypeDestNAT)),
 	}}
 	outside = [][]expr.Any{
-		rule(oif(expr.CmpOpEq, r.plan.tunnel()), fromThisHost(), r.shown(), own),
-		rule(oif(expr.CmpOpEq, r.plan.own()), r.beganInOverlay(), fromThisHost(), []expr.Any{&expr.Masq{}}),
+		rule(oif(expr.CmpOpEq, r.plan.tunnel()), r.fromThisHost(), r.shown(), own),
+		rule(oif(expr.CmpOpEq, r.plan.own()), r.beganInOverlay(), r.fromThisHost(), []expr.Any{&expr.Masq{}}),
 	}
 	return out, outside
 }

@@ -160,10 +160,16 @@ func (f *firewall) ensure() error {
 
 // replace replaces the whole table. If the kernel lacks what outbound rules need, the table drops all traffic of links with rules. The
 // caller holds mu.
-func (f *firewall) replace() error {
+func (f *firewall) replace() (err error) {
 	if !f.inspected {
-		f.inspected = true
-		f.inheritResolvers()
+		err = f.inspect()
+	}
+	if err == nil {
+		f.rules.host, err = f.hostSpans()
+	}
+	if err != nil {
+		f.built = false
+		return err
 	}
 	f.rules.egress = true
 	if f.egressErr = f.writeWithLimit(); f.egressErr == nil {
@@ -183,7 +189,7 @@ func (f *firewall) writeWithLimit() error {
 			err = f.write()
 		}
 	}
-	if err != nil && f.rules.all.count > 0 { // a kernel without nft_hash
+	if err != nil && f.rules.all.count > 0 { // a kernel without nft_hash or nft_connlimit
 		f.rules.all = connBuckets{}
 		err = errors.Join(err, f.write())
 		if f.built {

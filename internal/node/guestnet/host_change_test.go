@@ -1,12 +1,16 @@
 package guestnet
 
 import (
+	"errors"
 	"net"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
 
 func TestFormerResolver(t *testing.T) {
@@ -41,4 +45,30 @@ func TestSegmentsFitTheUplink(t *testing.T) {
 			t.Errorf("segments of %d bytes, %v; want them to fit an MTU of %d", size, err, mtu)
 		}
 	}))
+}
+
+// TestLimitIsNeverDroppedSilently also runs on a kernel without nft_connlimit, in test/networks.
+func TestLimitIsNeverDroppedSilently(t *testing.T) {
+	err := newLab(t).manager(func(c *Config) { c.MaxConnections = 7 }).Sweep(t.Context())
+	if errors.Is(err, errdefs.ErrUnsupported) {
+		t.Log(err)
+	} else if rules := nft(t, "list ruleset"); !strings.Contains(rules, "ct count over 7") {
+		t.Errorf("got %v and no limit:\n%s", err, rules)
+	}
+}
+
+// TestHostAddressesWithoutFIB publishes a port with DNAT, which the chain "input" does not see.
+func TestHostAddressesWithoutFIB(t *testing.T) {
+	const later = "198.51.100.3"
+	l := newLab(t)
+	m := l.manager()
+	m.fw.rules.noFIB = true
+	a, web := l.acquire(m, "sandboxa", true), l.serveIn(l.outside, outsideAddr+":80")
+	nft(t, "table ip others { chain pre { type nat hook prerouting priority -100; tcp dport 80 dnat to "+outsideAddr+"; }; }")
+	l.wantNoReach(a, port(hostAddr, web))
+	l.wantReach(a, port(later, web), hostAddr)
+	addAddr(t, "up0", later+"/24")
+	m.guard()
+	l.wantNoReach(a, port(later, web))
+	l.wantReach(a, web, hostAddr)
 }

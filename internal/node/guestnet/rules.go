@@ -37,7 +37,9 @@ type ruleSet struct {
 	all         connBuckets
 	overlay     Overlay
 	exposure    Exposure
-	egress      bool // the table has the chains for outbound rules
+	egress      bool   // the table has the chains for outbound rules
+	noFIB       bool   // the kernel lacks nft_fib_inet
+	host        []span // the elements of setHost
 }
 
 // chain is one chain with its rules. Only a base chain has a kind, a hook and a priority.
@@ -79,6 +81,9 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 	}
 	if r.connections > 0 {
 		out[&nftables.Set{Table: t, Name: setTracked, KeyType: ifname, Dynamic: true, Size: 1 << 16}] = nil
+	}
+	if r.noFIB {
+		out[&nftables.Set{Table: t, Name: setHost, KeyType: addr, Interval: true}] = spanElements(r.host)
 	}
 	if r.all.count > 0 {
 		out[r.all.set(t)] = nil
@@ -151,7 +156,7 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 		rule(ctState(expr.CtStateBitINVALID), verdict(expr.VerdictDrop)),
 	}
 	out = append(out, r.block(destination(setRange))...) // including unassigned addresses, so that guests cannot probe which exist
-	here := toHost(expr.CmpOpEq)
+	here := r.toHost(expr.CmpOpEq)
 	if open := r.openRule(here); open != nil { // connections to openings are subject to the limits too
 		out = slices.Concat(out, r.full(here), open)
 	}

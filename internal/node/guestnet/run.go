@@ -122,6 +122,9 @@ func (m *Manager) guard() {
 	intact, err := m.fw.intact()
 	if intact {
 		_ = m.fw.engageInterlock(tableHasOwner) // prepare has logged the failure
+		if err := m.fw.syncHostAddresses(); err != nil {
+			m.log.Warn("the firewall's list of host addresses is out of date", slog.Any("err", err))
+		}
 		return
 	}
 	m.log.Warn("firewall rules were changed by another process, restoring them",
