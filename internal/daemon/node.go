@@ -137,6 +137,9 @@ func (d *daemon) connectNode(ctx context.Context, parts *nodeRole, cfg *agent.Co
 		deps.Bucket = b
 	}
 	var err error
+	if cfg.ExtraCA, err = d.cfg.SandboxCA(); err != nil {
+		return err
+	}
 	if cfg.Labels, err = d.cfg.Labels(); err != nil {
 		return err
 	}
@@ -278,7 +281,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 	}
 	return agent.Config{
 		Name: d.cfg.NodeName, Version: d.version, Architecture: runtime.GOARCH, Kernel: kernel(),
-		Capacity: capacity, ScratchDir: d.path("node", "scratch"),
+		Capacity: capacity, ScratchDir: d.path("node", "scratch"), ProxyEnv: d.cfg.SandboxProxyEnv(),
 		FilesDir: d.path("node", "files"), VolumesDir: d.path("node", "volumes"), StorageDirs: d.cfg.StorageDirs, StoragePlugins: d.cfg.StoragePlugins,
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
@@ -300,6 +303,11 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	if n.localAPI != nil {
 		loops.Go(func() error { return n.history.Run(ctx) })
 		n.localAPI.Start(ctx, loops)
+	}
+	if w := n.host; w.cfg.SandboxHTTPProxy != "" {
+		p := &sandboxProxy{cfg: w.cfg, network: w.network, log: w.log, seen: map[netip.AddrPort]time.Time{}}
+		p.sync(ctx) // before the recovery replaces the rules
+		loops.Go(func() error { p.run(ctx); return nil })
 	}
 	if err := n.vms.Recover(ctx); err != nil { // before unused networks are deleted
 		return fmt.Errorf("recover VMs: %w", err)

@@ -218,6 +218,11 @@ func (f finalizer) sudo() error {
 	if err := f.ReplaceFile("/etc/sudoers.d/"+userName, []byte(rule), f.attr(0o440)); err != nil {
 		return err
 	}
+	const proxy = "Defaults:" + userName + ` env_keep += "http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY ` +
+		`NODE_EXTRA_CA_CERTS SSL_CERT_FILE REQUESTS_CA_BUNDLE CURL_CA_BUNDLE"` + "\n"
+	if err := f.ReplaceFile("/etc/sudoers.d/cloister-proxy", []byte(proxy), f.attr(0o440)); err != nil {
+		return err
+	}
 	main, err := f.text("/etc/sudoers")
 	if err != nil || f.Lookup("/usr/bin/sudo") == nil && f.Lookup("/bin/sudo") == nil {
 		return err

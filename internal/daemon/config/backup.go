@@ -38,7 +38,7 @@ func (c *Config) CurrentBackupPassphrase() (string, error) {
 
 // Files returns the absolute paths of the files that a start with these settings needs. Some may not exist, or are directories.
 func (c *Config) Files() []string {
-	all := append([]string{c.file, c.TLSCert, c.TLSKey, c.EgressCAFile, c.ACMECAFile}, c.secretFiles...)
+	all := append([]string{c.file, c.TLSCert, c.TLSKey, c.EgressCAFile, c.SandboxCAFile, c.ACMECAFile}, c.secretFiles...)
 	if (Host{}).Main().DataDir == c.DataDir {
 		all = append(all, VariablesFile, DataDirFile, c.StorageSecrets)
 	}

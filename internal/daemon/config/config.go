@@ -145,8 +145,10 @@ type Config struct {
 	Resolvers     []string `name:"resolvers" help:"IPv4 addresses of the DNS servers for sandboxes; default: those of the host"`
 	EgressCAFile  string   `name:"egress-ca-file" help:"PEM file with CAs that verify hosts with injected headers, in addition to the CAs of the node's host"`
 
-	DockerForwarding   bool `name:"docker-forwarding" help:"if Docker has set the iptables FORWARD policy to DROP, append rules that accept the traffic of this node's own interfaces; false removes them"`
-	SandboxConnections int  `name:"sandbox-connections" help:"maximum entries of one sandbox or VM in the host's connection tracking table; 0 waives the limit, for kernels without nft_connlimit"`
+	DockerForwarding   bool   `name:"docker-forwarding" help:"if Docker has set the iptables FORWARD policy to DROP, append rules that accept the traffic of this node's own interfaces; false removes them"`
+	SandboxConnections int    `name:"sandbox-connections" help:"maximum entries of one sandbox or VM in the host's connection tracking table; 0 waives the limit, for kernels without nft_connlimit"`
+	SandboxHTTPProxy   string `name:"sandbox-http-proxy" secret:"true" help:"URL of an HTTP proxy for new sandboxes and build steps without outbound rules; they can reach it despite network-deny, and can read a password in the URL"`
+	SandboxCAFile      string `name:"sandbox-ca-file" help:"PEM file with additional CAs that sandboxes and build steps trust, such as that of a proxy that intercepts TLS"`
 
 	OIDCIssuer          string   `name:"oidc-issuer" group:"Users" help:"issuer URL of the OpenID Connect provider for single sign-on"`
 	OIDCClientID        string   `name:"oidc-client-id" help:"OIDC client ID for the CLI; register it as a native client"`

@@ -154,7 +154,7 @@ func (c *Config) validateNetwork() error {
 	if err != nil || !p.Addr().Is4() || !p.Masked().Addr().IsPrivate() || !lastAddr(p).IsPrivate() || p.Bits() < 12 || p.Bits() > 24 {
 		errs = append(errs, fmt.Errorf("network-range %q: expected a private IPv4 range of /12 to /24, such as 10.231.0.0/16", c.NetworkRange))
 	}
-	errs = append(errs, c.validateOverlay())
+	errs = append(errs, c.validateOverlay(), c.validateSandboxProxy())
 	if _, err := c.EgressRoots(); err != nil {
 		errs = append(errs, err)
 	}

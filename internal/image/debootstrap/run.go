@@ -104,10 +104,18 @@ func contain(cmd *exec.Cmd) {
 // childEnv filters the daemon's environment, which may contain secrets, for debootstrap and package scripts. It passes only the proxy
 // variables, TMPDIR and HOME.
 func childEnv(all []string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(v string) bool {
+	env := slices.DeleteFunc(slices.Clone(all), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
 		return !slices.Contains([]string{"http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy", "tmpdir", "home"}, strings.ToLower(name))
 	})
+	for _, v := range env { // wget and apt ignore the upper-case names
+		name, value, _ := strings.Cut(v, "=")
+		lower := strings.ToLower(name) + "="
+		if strings.HasSuffix(name, "_PROXY") && !slices.ContainsFunc(env, func(other string) bool { return strings.HasPrefix(other, lower) }) {
+			env = append(env, lower+value)
+		}
+	}
+	return env
 }
 
 // runChild runs cmd while reading consumes its pipe. It closes the pipe's write end once the child has started.

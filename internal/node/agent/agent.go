@@ -107,7 +107,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.saver = &saver{registry: rg, guests: a.guests, pools: a.pools}
 	a.mover = &mover{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools, saver: a.saver, memberOf: d.MemberOf}
 	a.creator = &creator{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools}
-	a.Builder = builder.New(builder.Config{Node: rg.node, FilesDir: cfg.FilesDir, MaxBuilds: cfg.MaxBuilds}, builder.Deps{
+	a.Builder = builder.New(builder.Config{Node: rg.node, FilesDir: cfg.FilesDir, MaxBuilds: cfg.MaxBuilds, ProxyEnv: cfg.ProxyEnv}, builder.Deps{
 		Host: buildHost{a}, Images: d.Images, Holds: &a.artifacts.held, Logger: d.Logger, Measure: rg.metrics.built,
 	})
 	return a

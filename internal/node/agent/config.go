@@ -44,6 +44,10 @@ type Config struct {
 	ScratchDir string
 	// Resolvers returns the DNS servers of sandboxes. If it is nil, sandboxes use those of their image.
 	Resolvers func() []netip.Addr
+	// ProxyEnv has the proxy variables of sandboxes and build steps with unrestricted internet access.
+	ProxyEnv map[string]string
+	// ExtraCA has PEM certificates that all sandboxes trust.
+	ExtraCA string
 	// NetworkPrefixes returns the node's parts of overlay-range. It may be nil.
 	NetworkPrefixes func() []netip.Prefix
 

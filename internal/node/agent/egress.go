@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -67,6 +68,15 @@ func (a *Agent) putEgress(ctx context.Context, in *instance, r journal.Record, r
 	return a.put(ctx, in, r, journal.Change{Type: "egress_set", Time: now(), Sandbox: r.Sandbox})
 }
 
+// envOf returns the variables of a sandbox's processes. A build adds the proxy to each step instead, so that its checkpoint has none.
+func (gs *guests) envOf(r *journal.Record) map[string]string {
+	env := withLocale(r.Guest.Env)
+	if gs.cfg.ProxyEnv == nil || r.BuildID != "" || r.Egress != nil || !r.AllowInternet {
+		return env
+	}
+	return builder.WithProxy(env, gs.cfg.ProxyEnv)
+}
+
 // trustEgressCA adds the egress CA to a running guest's trust store.
 func (gs *guests) trustEgressCA(ctx context.Context, in *instance) error {
 	const timeout = 5 * time.Second
@@ -78,7 +88,7 @@ func (gs *guests) trustEgressCA(ctx context.Context, in *instance) error {
 	}
 	r := in.record()
 	_, token, tokenErr := gs.settingsFor(&r)
-	body, err := json.Marshal(map[string]string{"caBundle": ca})
+	body, err := json.Marshal(map[string]string{"caBundle": gs.cfg.ExtraCA + ca})
 	if err := errors.Join(tokenErr, err); err != nil {
 		return err
 	}

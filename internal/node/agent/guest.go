@@ -250,7 +250,7 @@ func (gs *guests) settingsFor(r *journal.Record) (b initBody, known string, err 
 	b = gs.identityOf(r.ID, r.TemplateID)
 	again := r.State == types.StateResuming || r.State == types.StateMigrating
 	if !again || !isLiveMove(r) && r.PausedKind != types.CheckpointMemory { // otherwise the restored agent already has them
-		b.EnvVars, b.DefaultUser, b.DefaultWorkdir = withLocale(r.Guest.Env), cmp.Or(r.Guest.User, "user"), r.Guest.WorkDir
+		b.EnvVars, b.DefaultUser, b.DefaultWorkdir = gs.envOf(r), cmp.Or(r.Guest.User, "user"), r.Guest.WorkDir
 		if b.DefaultWorkdir == "" {
 			b.DefaultWorkdir = homeOf(b.DefaultUser)
 		}
@@ -263,6 +263,7 @@ func (gs *guests) settingsFor(r *journal.Record) (b initBody, known string, err 
 	if r.Egress.Injects() {
 		b.CABundle, _ = gs.egressCA.Load().(string)
 	}
+	b.CABundle = gs.cfg.ExtraCA + b.CABundle
 	if r.Secure {
 		if b.AccessToken, err = gs.token(r); err != nil {
 			return b, "", err

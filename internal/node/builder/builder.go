@@ -31,6 +31,8 @@ type Config struct {
 	FilesDir string
 	// MaxBuilds limits concurrent builds. Further builds are queued.
 	MaxBuilds int
+	// ProxyEnv has the default proxy variables of steps.
+	ProxyEnv map[string]string
 }
 
 // Deps holds the dependencies of a Builder. All fields are required.
@@ -55,6 +57,8 @@ type Builder struct {
 	log     *slog.Logger
 	slots   chan struct{} // has one element for each running build
 
+	proxyEnv map[string]string
+
 	mu       sync.Mutex
 	byID     map[string]*build
 	inFlight map[*build]struct{}
@@ -69,7 +73,7 @@ func New(cfg Config, d Deps) *Builder {
 	return &Builder{
 		node: cfg.Node, host: d.Host, images: d.Images, holds: d.Holds, files: newFiles(cfg.FilesDir), measure: d.Measure, log: d.Logger,
 		slots: make(chan struct{}, cfg.MaxBuilds), byID: map[string]*build{}, inFlight: map[*build]struct{}{}, bases: map[string]cachedBase{},
-		byOwner: map[string]int{}, claims: map[string]stepClaim{},
+		byOwner: map[string]int{}, claims: map[string]stepClaim{}, proxyEnv: cfg.ProxyEnv,
 	}
 }
 

@@ -41,9 +41,7 @@ func (r *run) asRoot(ctx context.Context, text string, g types.GuestSettings, na
 
 func (r *run) performRun(ctx context.Context, s recipe.Step, name string, secrets map[string]string) error {
 	c := command{text: s.Args[0], guest: r.guest}
-	c.guest.Env = make(map[string]string, len(r.guest.Env)+len(r.spec.runEnv))
-	maps.Copy(c.guest.Env, r.guest.Env)
-	maps.Copy(c.guest.Env, r.spec.runEnv)
+	c.guest.Env = r.stepEnv()
 	maps.Copy(c.guest.Env, secrets)
 	if len(s.Args) > 1 {
 		c.user = s.Args[1]

@@ -64,7 +64,9 @@ func (r *run) install(ctx context.Context, install string) (layer string, err er
 	ctx, cancel := context.WithTimeoutCause(ctx, toolsTimeout, errdefs.Unavailablef("it took longer than %v", toolsTimeout))
 	defer cancel()
 	var output []string
-	status, err := r.agent.run(ctx, command{text: install, guest: r.guest, user: "root"}, func(_, line string) {
+	c := command{text: install, guest: r.guest, user: "root"}
+	c.guest.Env = r.stepEnv()
+	status, err := r.agent.run(ctx, c, func(_, line string) {
 		output = append(output, line)
 		output = output[max(0, len(output)-maxToolLines):]
 	})

@@ -111,12 +111,13 @@ func atOpening(member, address, port uint32) []expr.Any {
 
 func (r ruleSet) hasOpenings() bool { return r.overlay.Range.IsValid() && len(r.exposure.Openings) > 0 }
 
-// openRule returns the rule that accepts traffic to openings, or nil if there are none.
+// openRule returns the rules that accept traffic to openings and to the HTTP proxy, or nil if there are none.
 func (r ruleSet) openRule(when ...[]expr.Any) [][]expr.Any {
+	out := r.httpProxyRules(expr.VerdictAccept, rule(when...), lookup(expr.MetaKeyIIFNAME, setInternet, false))
 	if !r.hasOpenings() {
-		return nil
+		return out
 	}
-	return [][]expr.Any{rule(append(when, r.opened(), verdict(expr.VerdictAccept))...)}
+	return append(out, rule(append(when, r.opened(), verdict(expr.VerdictAccept))...))
 }
 
 // fromExposedHost matches packets from a host that may reach the destination's network. Only members have a known network.

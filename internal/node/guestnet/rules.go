@@ -35,6 +35,7 @@ type ruleSet struct {
 	former      []netip.Addr // earlier resolvers
 	connections int          // limit on one guest's tracked connections; 0 means none
 	all         connBuckets
+	httpProxy   []netip.AddrPort
 	overlay     Overlay
 	exposure    Exposure
 	egress      bool   // the table has the chains for outbound rules
@@ -127,7 +128,7 @@ func (r ruleSet) chains() []chain {
 		}, r.block(destination(setDenied)))},
 		// Before the host's own DNAT, which would turn a connection to a published host port into a forwarded one.
 		{"local", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle, r.local(established)},
-		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, r.filterInput(), [][]expr.Any{
+		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, r.filterInput(), r.httpProxyInput(), [][]expr.Any{
 			rule(iif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),
 			rule(established, verdict(expr.VerdictAccept)),
 		}, r.openRule(), [][]expr.Any{

@@ -24,6 +24,7 @@ const tools = 'bash sudo git curl ip ss jq less ping socat ssh tar'
 const checks = {
   account: ['id -Gn; getent passwd user | cut -d: -f6,7', 'user sudo\n/home/user:/bin/bash'],
   sudo: ['sudo -n id -un', 'root'],
+  'proxy under sudo': ['https_proxy=p sudo -n printenv https_proxy', 'p'],
   home: ['find ~ ! -user user; ls ~/.bashrc', '/home/user/.bashrc'],
   'writable paths': ['find /usr/local /code ! -writable | sort; touch /code/x', `${agent}\n/usr/local/share/ca-certificates`],
   tools: [`hash ${tools}; test -s /etc/ssl/certs/ca-certificates.crt`, ''],
