@@ -33,6 +33,8 @@ type Status struct {
 	Behind []string `json:"behind,omitempty"`
 	// Outdated is set while something depends on an older gVisor version.
 	Outdated *Outdated `json:"outdated,omitempty"`
+	// OldTemplates are the templates that a forced [Client.InstallTemplate] moves to a newer Debian release.
+	OldTemplates []string `json:"old_templates,omitempty"`
 	// Backup is set for cluster administrators. RestorePending is true for them from a restore until [Client.FinishRestore].
 	Backup         *BackupStatus `json:"backup,omitempty"`
 	RestorePending bool          `json:"restore_pending,omitempty"`

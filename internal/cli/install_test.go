@@ -21,7 +21,7 @@ func TestInstallRejectsInvalidInput(t *testing.T) {
 		{[]string{"install", "-i", good, "--config", writeFile(t, "c.yaml", "node-name: x")}, "setting node-name comes from the inventory"},
 		{[]string{"install", "-i", good, "--config", writeFile(t, "c.yaml", "a: [")}, "c.yaml"},
 		{[]string{"install", "-i", good, "--config", writeFile(t, "c.yaml", "\npool-mim: 2")}, "c.yaml: line 2: unknown setting \"pool-mim\"; did you mean pool-min?"},
-		{[]string{"install", "-i", good, "--offline"}, "e2bdev/base:latest, debian:bookworm would be downloaded"},
+		{[]string{"install", "-i", good, "--offline"}, "e2bdev/base:latest, debian:trixie would be downloaded"},
 		{[]string{"install", "-i", good, "--offline", "--config", writeFile(t, "c.yaml", "base-sources: [dir:/x, app]")}, "app would be downloaded"},
 		{[]string{"install", "-i", good, "--bundle", good}, "requires --signed-by KEY"},
 		{[]string{"install", "-i", good, "--bundle", good, "--signed-by", "x"}, "not a bundle"},

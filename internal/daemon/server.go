@@ -115,6 +115,7 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 	if s.Server, err = server.New(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("build server: %w", err)
 	}
+	s.Templates.BaseSources = d.cfg.BaseSources
 	if plane.leader != nil {
 		plane.leader.Feed = replication.NewFeed(s.Cluster.Index)
 	}

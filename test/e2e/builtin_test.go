@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,9 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
+
+// currentDebian selects the suite of the default base-sources, without the registry image that precedes it.
+const currentDebian = "--base-sources=debian:trixie"
 
 func mustCLI(tb testing.TB, d *harness.Daemon, args ...string) string {
 	tb.Helper()
@@ -24,7 +28,7 @@ func mustCLI(tb testing.TB, d *harness.Daemon, args ...string) string {
 
 // TestBuiltinTemplates builds the built-in templates from Debian's archive and uses them with their SDKs.
 func TestBuiltinTemplates(t *testing.T) {
-	d := harness.Start(t, harness.Debian, "--base-tools", "--pool-min", "1", "--pool-max", "1")
+	d := harness.Start(t, currentDebian, "--base-tools", "--pool-min", "1", "--pool-max", "1")
 	here := filepath.Join(harness.Root(), "test", "e2e")
 	harness.InstallPackages(t, here)
 	t.Run("base", func(t *testing.T) {
@@ -60,6 +64,32 @@ func TestBuiltinTemplates(t *testing.T) {
 	})
 }
 
+// TestOldBaseIsReplaced upgrades a daemon whose base is from Debian 12.
+func TestOldBaseIsReplaced(t *testing.T) {
+	const advice = "template install base --force"
+	d := harness.New(t, harness.Debian, "--pool-min", "0", "--pool-max", "0")
+	d.Use(harness.Release(t, harness.Release03))
+	d.Up()
+	d.Use(harness.Binary(t))
+	check := func(when, release string, advised bool) string {
+		t.Helper()
+		if out := mustCLI(t, d, "status"); strings.Contains(out, advice) != advised {
+			t.Errorf("%s: want advice: %t, got:\n%s", when, advised, out)
+		}
+		id := mustCLI(t, d, "sandbox", "create")
+		mustCLI(t, d, "sandbox", "exec", id, "grep "+release+" /etc/os-release")
+		return id
+	}
+	for _, sources := range []string{harness.Debian, currentDebian} {
+		d.Signal(syscall.SIGTERM)
+		d.Flags[slices.Index(d.Flags, harness.Debian)] = sources
+		d.Up()
+		check(sources, "bookworm", sources == currentDebian)
+	}
+	mustCLI(t, d, strings.Fields(advice)...)
+	mustCLI(t, d, "sandbox", "exec", check("after the installation", "trixie", false), "node -v && touch /usr/local/lib/x && http_proxy=p sudo -n printenv http_proxy")
+}
+
 // TestEvaluationHarness runs Docker, PostgreSQL, Redis and nginx from Debian's archive as services.
 func TestEvaluationHarness(t *testing.T) {
 	d := harness.Start(t, harness.Debian, "--pool-min", "0", "--pool-max", "0")
@@ -70,7 +100,7 @@ func TestEvaluationHarness(t *testing.T) {
 
 // BenchmarkInterpreter reports the medians that builtin/bench.mjs measures, with and without a warm pool.
 func BenchmarkInterpreter(b *testing.B) {
-	d := harness.Start(b, harness.Debian)
+	d := harness.Start(b, currentDebian)
 	harness.InstallPackages(b, filepath.Join(harness.Root(), "test", "e2e"))
 	mustCLI(b, d, "template", "install", "code-interpreter-v1")
 	measure := func(pool string) {

@@ -141,6 +141,9 @@ func inProjectRows(w io.Writer, st *client.Status) {
 		command.Row(w, "sandboxes", counts(st.Sandboxes))
 		command.Row(w, "templates", strconv.Itoa(st.Templates))
 	}
+	if len(st.OldTemplates) > 0 {
+		command.Row(w, "older Debian", "replace these templates with `cloister template install "+strings.Join(st.OldTemplates, " ")+" --force`")
+	}
 	if st.Outdated != nil {
 		outdatedRows(w, st.Outdated)
 	}

@@ -24,7 +24,8 @@ func (tc templateCommands) templateInstall() *cobra.Command {
 		Short: "Build built-in templates, or list them",
 		Long: "Build built-in templates for all projects. Without a name, list them.\n\n" +
 			"If a template is already being built, the command follows that build. The name base adds Node.js,\n" +
-			"npm, gcc and make to the default template.",
+			"npm, gcc and make to the default template. If `cloister status` lists base under older Debian, --force\n" +
+			"builds it from the current release, without any changes of yours.",
 		Example: "  cloister template install\n  cloister template install code-interpreter-v1 --with r,java",
 		RunE: func(c *cobra.Command, names []string) (err error) {
 			if len(names) == 0 {

@@ -212,7 +212,7 @@ func Default() *Config {
 		StorageSecrets: "/etc/cloister/storage",
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
-		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:bookworm"}, RegistryTimeout: 5 * time.Second,
+		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:trixie"}, RegistryTimeout: 5 * time.Second,
 		SandboxCPU: 2, SandboxMemory: 512 << 20, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
 		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, ResidentGuests: 8, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
 		OvercommitCPU: 200, OvercommitMemory: 4, OvercommitDisk: 40,

@@ -151,12 +151,15 @@ func (c *Manager) install(ctx context.Context, from *builtin.Template, spec Inst
 	}})
 }
 
-// AddTools rebuilds a Debian-based template of the cluster with Node.js, npm, gcc and make. Errors: those of BuildTemplate.
+// AddTools rebuilds a Debian-based template of the cluster with Node.js, npm, gcc and make. With Force, it replaces an old default
+// template with the current Debian release. Errors: those of BuildTemplate.
 func (c *Manager) AddTools(ctx context.Context, name string, spec InstallSpec) (types.Template, types.Build, error) {
 	if len(spec.Options) > 0 {
 		return types.Template{}, types.Build{}, errdefs.Invalidf("template %s has no options", name)
 	}
-	return c.BuildTemplate(types.InProject(ctx, ""), BuildSpec{Name: name, Resources: spec.Resources, Recipe: Recipe{
-		FromTemplate: name, By: types.KeyRoot, Bare: true, Steps: []recipe.Step{builtin.Tools()}, Force: spec.Force, RunEnv: spec.RunEnv,
-	}})
+	r := Recipe{FromTemplate: name, By: types.KeyRoot, Bare: true, Steps: []recipe.Step{builtin.Tools()}, Force: spec.Force, RunEnv: spec.RunEnv}
+	if spec.Force && name == DefaultTemplate && c.hasOldBase(ctx) {
+		r.FromTemplate, r.Sources = "", []string{builtin.Source}
+	}
+	return c.BuildTemplate(types.InProject(ctx, ""), BuildSpec{Name: name, Resources: spec.Resources, Recipe: r})
 }

@@ -22,6 +22,8 @@ type Manager struct {
 	*Uploads
 	*builder
 	Popular *Popular
+	// BaseSources are the configured sources of the default template. Set them before the first request.
+	BaseSources []string
 
 	configs *configRepair
 	// installing serializes the starts of built-in templates' builds, so that concurrent creates start only one.

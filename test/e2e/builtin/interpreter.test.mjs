@@ -66,6 +66,15 @@ interpreterTest("R's start script does not overwrite variables", async (s) => {
 
 interpreterTest('the documented libraries are installed', async (s) => {
   assert.equal(await value(s, 'import scipy, sklearn, seaborn, openpyxl, requests, bs4, tabulate\n"imported"'), 'imported')
+  await value(s, 'import aiohttp, cv2, docx, imageio, joblib, nltk, orjson, pytest, pytz, skimage, soundfile, sympy, xarray, xlrd')
+  assert.ok((await s.runCode('import plotly.express as px\npx.bar(y=[1]).show()', { timeoutMs: 180_000 })).results.length)
+})
+
+interpreterTest('code for current versions runs', async (s) => {
+  await value(s, 'import pandas as pd, seaborn as sns\npd.date_range("2025-01-01", periods=2, freq="ME").to_frame().map(str)')
+  assert.equal(await value(s, 'pd.to_datetime(["2025-01-01", "2 Feb 2025"], format="mixed", errors="coerce")[1].month'), '2')
+  await value(s, 'sns.barplot(x=["a"], y=[1], hue=["a"], legend=False);')
+  assert.equal(await value(s, '[2, 1].toSorted() + typeof require("util").styleText', { language: 'js' }), '1,2function')
 })
 
 interpreterTest('output arrives while the cell runs', async (s) => {
@@ -89,7 +98,7 @@ interpreterTest('figures have chart data', async (s) => {
   assert.equal((await chart('plt.title("雨 あ 비")')).title, '雨 あ 비') // without a warning about missing glyphs
   assert.deepEqual((await chart('plt.pie([3, 1])')).elements.map((e) => e.angle), [270, 90])
   for (const option of ['vert=True', 'vert=False', 'patch_artist=True', 'notch=True', 'showmeans=True']) {
-    assert.deepEqual((await chart(`plt.boxplot([1, 2, 3, 4, 50], labels=["x"], ${option})`)).elements, [
+    assert.deepEqual((await chart(`plt.boxplot([1, 2, 3, 4, 50], tick_labels=["x"], ${option})`)).elements, [
       { label: 'x', min: 1, first_quartile: 2, median: 3, third_quartile: 4, max: 4, outliers: [50] },
     ])
   }
@@ -173,7 +182,7 @@ interpreterTest('the caps of error bars are not series', async (s) => {
 })
 
 interpreterTest('a pandas time series has its local times, without a time zone', async (s) => {
-  const cell = await s.runCode('import pandas as pd\npd.Series([1, 2], pd.date_range("2024-03-01 09:00", periods=2, freq="H", tz="Asia/Tokyo")).plot();')
+  const cell = await s.runCode('import pandas as pd\npd.Series([1, 2], pd.date_range("2024-03-01 09:00", periods=2, freq="h", tz="Asia/Tokyo")).plot();')
   assert.deepEqual(cell.results[0].chart.elements[0].points, [['2024-03-01T09:00:00', 1], ['2024-03-01T10:00:00', 2]])
 })
 
@@ -215,6 +224,8 @@ interpreterTest("seaborn's hues are series, and a 3D plot has no data", async (s
     const { chart } = (await s.runCode(`sns.${plot}(data=d, x="k", y="v", hue="h");`)).results[0]
     assert.deepEqual(chart.elements, [{ label: 'x', points: [[1, 1], [2, 3]] }, { label: 'y', points: [[1, 2], [2, 4]] }], plot)
   }
+  const bars = (await s.runCode('sns.barplot(data=d, x="k", y="v", hue="h");')).results[0].chart
+  assert.deepEqual(bars.elements.map((e) => e.group + e.value), ['x1', 'x3', 'y2', 'y4'])
   const { chart } = (await s.runCode('plt.figure().add_subplot(projection="3d").scatter([1, 2], [3, 4], [5, 6]);')).results[0]
   assert.deepEqual([chart.type, chart.elements], ['unknown', []])
 })

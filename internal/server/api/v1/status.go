@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // statusHandler serves the cluster status and the OpenAPI document.
@@ -17,12 +18,13 @@ type statusHandler struct {
 	sandboxes *sandboxes.Manager
 	cluster   *cluster.Cluster
 	nodes     *nodes.Manager
+	templates *templates.Manager
 	// backups is nil on a node.
 	backups server.Backups
 }
 
 func statusRoutes(s *server.Server) []httpio.Route {
-	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, nodes: s.Nodes, backups: s.Backups}
+	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, nodes: s.Nodes, templates: s.Templates, backups: s.Backups}
 	return httpio.Group("Status", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/openapi.json", Handle: serveOpenAPI, Permission: rbac.ViewProject,
@@ -49,7 +51,7 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if h.backups != nil && httpio.CallerOf(r).Rights.May("/v1/restore", "") { // cluster administrators
 		last := h.backups.Status()
 		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error}, h.cluster.Restoring.Load()
-		out.UpgradePending = h.nodes.UpgradePending()
+		out.UpgradePending, out.OldTemplates = h.nodes.UpgradePending(), h.templates.Old(r.Context())
 	}
 	return httpio.JSON(w, http.StatusOK, out)
 }

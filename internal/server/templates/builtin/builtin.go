@@ -14,6 +14,12 @@ import (
 // Prefix starts the name under which a built-in template is stored, so that it never collides with a user's template.
 const Prefix = "builtin/"
 
+// Source is the Debian release of new templates, and OldSource is that of earlier versions.
+const (
+	Source    = "debian:trixie"
+	OldSource = "debian:bookworm"
+)
+
 var (
 	//go:embed scripts/interpreter.sh
 	interpreterSetup string
@@ -40,9 +46,11 @@ type Template struct {
 func All() []Template {
 	return []Template{
 		{
-			Name: "code-interpreter-v1", Description: "Python, JavaScript, TypeScript and bash for runCode", Minutes: 5, MemoryBytes: 2 << 30,
+			Name: "code-interpreter-v1", Description: "Python, JavaScript, TypeScript and bash for runCode", Minutes: 10, MemoryBytes: 2 << 30,
 			packages: "python3-ipykernel python3-pandas python3-matplotlib python3-pil python3-scipy python3-sklearn python3-seaborn " +
-				"python3-openpyxl python3-requests python3-bs4 python3-tabulate python3-jinja2 fonts-wqy-microhei libopenblas0-pthread esbuild",
+				"python3-openpyxl python3-requests python3-bs4 python3-tabulate python3-jinja2 fonts-wqy-microhei libopenblas0-pthread esbuild " +
+				"python3-aiohttp python3-docx python3-imageio python3-nltk python3-opencv python3-orjson python3-plotly python3-pytest " +
+				"python3-skimage python3-soundfile python3-sympy python3-xarray python3-xlrd",
 			options: map[string]string{"r": "r-cran-irkernel", "java": "default-jdk-headless"},
 			setup:   interpreterSetup,
 			Start:   "sudo /root/.jupyter/start-up.sh", Ready: "! pgrep -x start-up.sh >/dev/null && curl -sf http://127.0.0.1:49999/health",
@@ -68,7 +76,7 @@ func Find(name string) (Template, bool) {
 }
 
 // Sources returns the sources of the image below all recipes. It is not the default template, which can be any image.
-func Sources() []string { return []string{"debian:bookworm", "docker://debian:bookworm"} }
+func Sources() []string { return []string{Source, "docker://" + Source} }
 
 // Tools returns the step that adds what E2B's base has and a Debian bootstrap lacks. All recipes start with it, and share its cached result.
 // It also completes a default template that was built without network access, or by an earlier version.

@@ -5,7 +5,7 @@ from matplotlib import dates
 from matplotlib.collections import PathCollection
 from matplotlib.colors import to_rgb
 from matplotlib.container import BarContainer, ErrorbarContainer
-from matplotlib.patches import PathPatch, Wedge
+from matplotlib.patches import PathPatch, Rectangle, Wedge
 
 
 def describe(figure):
@@ -103,6 +103,7 @@ def lines(axes):
 def dots(axes):
     groups = [group for group in axes.collections if isinstance(group, PathCollection)]
     labels = hues(groups, lambda group: not len(group.get_offsets()) and len(group.get_facecolor()), lambda group: group.get_facecolor()[0])
+    labels = labels or hues(axes.lines, lambda line: not len(line.get_xydata()), lambda line: line.get_markerfacecolor())  # seaborn 0.13
     for i, group in enumerate(group for group in groups if len(group.get_offsets())):
         pairs = group.get_offsets()
         names = [labels.get(to_rgb(color)) for color in group.get_facecolor()] if labels else []
@@ -124,12 +125,14 @@ def bar_groups(axes):
 
 
 def bars(axes):
+    labels = hues(axes.patches, lambda patch: isinstance(patch, Rectangle) and not patch.get_width(), lambda patch: patch.get_facecolor())
     for i, group in enumerate(bar_groups(axes)):
         across = int(group.orientation == "horizontal")
         label = labeler((axes.xaxis, axes.yaxis)[across])
         for bar in group:
             size = (bar.get_width(), bar.get_height())
-            yield {"label": label(bar.get_xy()[across] + size[across] / 2), "group": name_of(group, f"Group {i}"), "value": size[1 - across]}
+            name = name_of(group, labels.get(to_rgb(bar.get_facecolor()), f"Group {i}"))
+            yield {"label": label(bar.get_xy()[across] + size[across] / 2), "group": name, "value": size[1 - across]}
 
 
 def is_mean(marker):
