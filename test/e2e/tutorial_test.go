@@ -124,7 +124,13 @@ func runPage(t *testing.T, d *harness.Daemon, page string, timeout time.Duration
 	if err != nil {
 		t.Fatalf("%s: %v\nstandard output:\n%s\ntrace:\n%s", page, err, out, &trace)
 	}
-	outputs := strings.Split(string(out), endOfStep+"\n")
+	compareOutputs(t, page, steps, string(out))
+}
+
+// compareOutputs checks the standard output of a script from joinSteps that has succeeded.
+func compareOutputs(t *testing.T, page string, steps []step, out string) {
+	t.Helper()
+	outputs := strings.Split(out, endOfStep+"\n")
 	for i, s := range steps {
 		if s.output != "" && outputs[i] != s.output {
 			t.Errorf("%s:\n%sprinted %q, want %q", page, s.script, outputs[i], s.output)

@@ -84,6 +84,11 @@ func New(tb testing.TB, modules ...string) *Machine {
 // NewOf is like New for the given architecture, which is amd64 or arm64.
 func NewOf(tb testing.TB, arch string, modules ...string) *Machine {
 	tb.Helper()
+	return newMachine(tb, arch, findKernel(tb, arch), modules)
+}
+
+func newMachine(tb testing.TB, arch string, kernel boot.Kernel, modules []string) *Machine {
+	tb.Helper()
 	hw, ok := hardwareOf(arch)
 	if !ok {
 		tb.Fatalf("architecture %s: expected amd64 or arm64", arch)
@@ -91,7 +96,7 @@ func NewOf(tb testing.TB, arch string, modules ...string) *Machine {
 	if _, err := exec.LookPath(hw.qemu); err != nil {
 		tb.Fatalf("%v: run test/script/install-deps test, or install QEMU", err)
 	}
-	m := &Machine{hardware: hw, dir: tb.TempDir(), kernel: findKernel(tb, arch)}
+	m := &Machine{hardware: hw, dir: tb.TempDir(), kernel: kernel}
 	m.makeStart(tb, slices.Concat([]string{"virtio_pci", "virtio_blk"}, hw.modules, modules))
 	return m
 }

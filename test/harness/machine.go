@@ -378,3 +378,6 @@ func killAll(pids []int, sig syscall.Signal) {
 		_ = syscall.Kill(pid, sig) // it may have exited already
 	}
 }
+
+// Namespace returns the path of the host's network namespace.
+func (m *Machine) Namespace() string { return filepath.Join(netnsDir, m.lab.prefix+m.Name) }
