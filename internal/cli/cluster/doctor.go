@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 func (cc clusterCommands) doctorCommand() *cobra.Command {
@@ -94,11 +95,14 @@ func backupFindings(ctx context.Context, dataDir string) []preflight.Finding {
 	return []preflight.Finding{f}
 }
 
-// serverFindings reports the state of several servers. It returns nil unless this host is one of them and responds.
+// serverFindings reports the state of several servers. It returns nil unless this host is one of them, and responds or has a damaged replica.
 func serverFindings(ctx context.Context, dataDir string) []preflight.Finding {
 	own := client.NewLocal(datadir.SocketPath(dataDir))
 	defer own.Close()
 	all, err := own.ListServers(ctx)
+	if cause := store.Damage(datadir.StoreDir(dataDir)); err != nil && cause != "" {
+		return []preflight.Finding{{Check: "store", Level: preflight.LevelFail, Detail: cause, Remedy: store.RepairAdvice}}
+	}
 	if err != nil || len(all.Servers) < 2 {
 		return nil
 	}

@@ -15,8 +15,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // LocalState queries the daemon at a Unix socket for its view of the host and its peers.
@@ -34,6 +36,9 @@ func LocalState(ctx context.Context, path string) (client.LocalHost, error) {
 func WithStopReason(err error, dataDir string) error {
 	if away, ok := errors.AsType[*clientconn.UnreachableError](err); ok {
 		away.Why = discovery.WhyStopped(dataDir)
+		if cause := store.Damage(datadir.StoreDir(dataDir)); cause != "" {
+			away.Why = cause + ": " + store.RepairAdvice
+		}
 		if removed := daemon.CheckNotRemoved(dataDir); removed != nil {
 			away.Why = removed.Error()
 		}

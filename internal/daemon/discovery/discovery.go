@@ -63,7 +63,7 @@ func Run(ctx context.Context, cfg *config.Config, o Options) error {
 		return err
 	}
 	w := &waiting{cfg: cfg, o: &o, held: held, log: log}
-	if datadir.IsServer(cfg.DataDir) && (o.Token == "" || !wasRemoved(cfg.DataDir)) {
+	if datadir.IsServer(cfg.DataDir) && (o.Token == "" || !needsReplica(cfg.DataDir)) {
 		return nil
 	}
 	if id != nil && id.Joined() {
@@ -103,10 +103,10 @@ func (w *waiting) promote(ctx context.Context, id *auth.Identity, r *Record) err
 	})
 }
 
-// wasRemoved reports whether the other servers have removed this host's server.
-func wasRemoved(dataDir string) bool {
+// needsReplica reports whether the other servers have removed this host's server, or its replica is damaged.
+func needsReplica(dataDir string) bool {
 	file, err := store.ReadPeerFile(datadir.StoreDir(dataDir))
-	return err == nil && file.Removed
+	return err == nil && (file.Removed || store.Damage(datadir.StoreDir(dataDir)) != "")
 }
 
 // recordRejection records why the host stopped waiting, for later status queries.

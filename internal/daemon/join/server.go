@@ -167,7 +167,7 @@ func (j *serverJoin) prepare(ctx context.Context, known types.NodeID, existing s
 	id := existing.ID
 	if text, err := os.ReadFile(j.staged("id")); err == nil {
 		id = string(text)
-	} else if id == "" || existing.Removed {
+	} else if id == "" || existing.Removed || store.Damage(datadir.StoreDir(j.dataDir)) != "" {
 		id = string(types.NewNodeID())
 	}
 	node, err := j.nodeID(ctx, known)

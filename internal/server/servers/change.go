@@ -67,6 +67,9 @@ func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force 
 		return err
 	}
 	if err := m.removeNode(ctx, gone.Node, force, gone.State == StateUnreachable); err != nil {
+		if gone.State == StateUnreachable && errors.Is(err, errdefs.ErrConflict) {
+			err = fmt.Errorf("%w; if only its store is damaged, join it again with a token from `cloister token create --role server --replace`", err)
+		}
 		return fmt.Errorf("remove server %s: %w", gone.Name, err)
 	}
 	// The request may have come through that server, which exits as soon as etcd has removed it.

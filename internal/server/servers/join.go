@@ -150,7 +150,7 @@ func (m *Manager) vacate(ctx context.Context, joiner *types.Server, token store.
 		case same:
 			return nil, errdefs.Unavailablef("server %s was launched with ID %d and still responds: launch this host with another --id, or stop that server", old.Name, old.LaunchID)
 		case old.Name == joiner.Name || old.StoreAddress == joiner.StoreAddress:
-			return nil, errdefs.Conflictf("server %s at %s has the same name or address: choose another with --node-name or, to replace it, run `cloister server rm %[1]s` first", old.Name, old.Address)
+			return nil, errdefs.Conflictf("server %s at %s has the same name or address: choose another with --node-name or, to replace it, use a token with --replace", old.Name, old.Address)
 		default:
 			rest = append(rest, *old)
 		}

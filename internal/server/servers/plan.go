@@ -95,7 +95,7 @@ func warnings(all []Status) (out []string) {
 		if s.portClosed {
 			out = append(out, fmt.Sprintf("server %s runs, but the leader cannot connect to %s: check its firewall and its cluster-advertise", s.Name, s.Address))
 		} else if s.State == StateUnreachable {
-			out = append(out, fmt.Sprintf("server %s is unreachable: start it, or remove it with `cloister server rm %[1]s`", s.Name))
+			out = append(out, fmt.Sprintf("server %s is unreachable: start it, run `cloister doctor` on it if that fails, or remove it with `cloister server rm %[1]s`", s.Name))
 		}
 		if differs := differences(s.Settings, leader.Settings); len(differs) > 0 {
 			out = append(out, fmt.Sprintf("server %s has other settings than the leader: %s", s.Name, strings.Join(differs, "; ")))

@@ -41,7 +41,7 @@ func TestDamagedDatabaseIsReported(t *testing.T) {
 		if err := (PeerFile{ID: "aaaaaa"}).Write(dir); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := OpenPeer(t.Context(), PeerConfig{Config: cfg}); err == nil || !strings.Contains(err.Error(), "cloister server rm") {
+		if _, err := OpenPeer(t.Context(), PeerConfig{Config: cfg}); err == nil || !strings.Contains(err.Error(), "--role server --replace") || Damage(dir) == "" {
 			t.Fatalf("%s: replica: %v", name, err)
 		}
 		if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, damaged) {

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.uber.org/zap" //nolint:depguard // etcd requires its logger
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
@@ -156,6 +157,7 @@ func OpenPeer(ctx context.Context, cfg PeerConfig) (*Peer, error) {
 		return nil, file.removal()
 	}
 	if _, err := readMasterKey(filepath.Join(cfg.Dir, masterKeyName)); err != nil { // open would create one for an empty replica
+		recordDamage(cfg.Dir, err)
 		return nil, err
 	}
 	s, err := openWith(ctx, cfg.Config, func(ctx context.Context, base Config) (*embed.Etcd, error) {
@@ -190,7 +192,9 @@ func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd,
 	setSegmentBytes()
 	first := isNew(cfg.Dir)
 	if first && file.Members == "" {
-		return nil, errdefs.Unavailablef("the replica in %s has lost its data: remove this server with `cloister server rm`, and join it again", cfg.Dir)
+		lost := errdefs.Unavailablef("the replica in %s has lost its data", cfg.Dir)
+		recordDamage(cfg.Dir, lost)
+		return nil, fmt.Errorf("%w: %s", lost, RepairAdvice)
 	}
 	c, err := peerConfig(cfg, file)
 	if err != nil {
@@ -198,6 +202,7 @@ func startPeer(ctx context.Context, cfg PeerConfig, file PeerFile) (*embed.Etcd,
 	}
 	e, err := startEtcd(c)
 	if err != nil && !first {
+		recordDamage(cfg.Dir, err)
 		err = fmt.Errorf("%w; %s", err, remedy(cfg.Dir))
 	}
 	if err != nil {
@@ -226,6 +231,8 @@ func peerConfig(cfg PeerConfig, file PeerFile) (*embed.Config, error) {
 	if cfg.Listen == "" {
 		return c, nil
 	}
+	hook := damageHook{cfg.Config}
+	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zapLogger(cfg.Logger).WithOptions(zap.WithPanicHook(hook), zap.WithFatalHook(hook)))
 	host, port, err := net.SplitHostPort(cfg.Listen)
 	if err != nil {
 		return nil, errdefs.Invalidf("store-addr %q: %v", cfg.Listen, err)
@@ -278,6 +285,14 @@ func (p *Peer) Run(ctx context.Context) error {
 	g, inner := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.members().watch(inner, s.revocations.watcher()) })
 	g.Go(func() error { return s.watchSize(inner) })
+	g.Go(func() error {
+		select {
+		case <-inner.Done():
+		case <-s.etcd.Server.ReadyNotify():
+			_ = os.Remove(filepath.Join(p.cfg.Dir, damageName)) // usually missing
+		}
+		return nil
+	})
 	g.Go(func() error {
 		select {
 		case <-inner.Done():
