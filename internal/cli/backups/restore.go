@@ -117,6 +117,9 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.C
 			return fmt.Errorf("the backup is restored, but the server did not start (%w): correct its settings, and run `cloister %s`", err, strings.Join(startArgs(dir, last), " "))
 		}
 	}
+	if f.advertise == "" {
+		bc.checkAddress(ctx, dir, last)
+	}
 	_, _ = fmt.Fprintln(bc.Err, "When the nodes have reconnected, run `cloister restore finish`.")
 	return nil
 }
