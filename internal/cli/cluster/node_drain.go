@@ -38,7 +38,7 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 		ValidArgsFunction: nc.Complete(1, nodeNames),
 		RunE: func(c *cobra.Command, args []string) error {
 			if dryRun {
-				return sandboxes.DrainList(c.Context(), nc.App, args[0])
+				return sandboxes.DrainList(c.Context(), nc.App, args[0], d.Force)
 			}
 			if d.Force && !c.Flags().Changed("timeout") {
 				timeout = 0
@@ -50,7 +50,7 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 	config.DurationVar(c.Flags(), &timeout, "timeout", defaultDrainTimeout, "time limit; remaining sandboxes stay, unless --force kills them; 0 means no limit\n(--force without --timeout has no limit, and immediately kills those that cannot move)")
 	c.Flags().IntVar(&d.MaxParallel, "max-parallel", 0, "maximum number of concurrent moves; 0 means 4")
 	c.Flags().BoolVar(&d.Force, "force", false, "kill sandboxes that cannot be moved")
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list the sandboxes that would be moved")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would move and what would stay")
 	c.Flags().StringVar(&d.Reason, "reason", "", "reason `TEXT`, shown by 'node show'")
 	return c
 }

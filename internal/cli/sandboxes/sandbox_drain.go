@@ -1,16 +1,19 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// DrainList prints the sandboxes that a drain would move.
-func DrainList(ctx context.Context, a *command.App, node string) error {
+// DrainList prints the sandboxes that a drain would move. What happens to the node's other objects goes to standard error.
+func DrainList(ctx context.Context, a *command.App, node string, force bool) error {
 	cn, err := a.Target.Connect()
 	if err != nil {
 		return err
@@ -31,5 +34,46 @@ func DrainList(ctx context.Context, a *command.App, node string) error {
 		return err
 	}
 	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return s.NodeID != n.ID })
+	notes, err := drainNotes(ctx, cn.API, n.ID, all, force)
+	if err != nil {
+		notes = append(notes, "warning: the plan may lack VMs or volumes: "+err.Error())
+	}
+	defer a.Notes(notes...)
+	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return len(s.Volumes) > 0 })
 	return a.Print(all, func(w io.Writer) { sandboxTable(w, all, command.NodesByID{n.ID: n.Name}) })
+}
+
+// drainNotes describes what a drain does with a node's VMs, its volumes, and the sandboxes that mount volumes.
+func drainNotes(ctx context.Context, api *client.Client, node string, boxes []client.Sandbox, force bool) (notes []string, err error) {
+	fate := "stays"
+	if force {
+		fate = "is killed"
+	}
+	for _, s := range boxes {
+		if len(s.Volumes) > 0 {
+			notes = append(notes, fmt.Sprintf("sandbox %s %s: it mounts volume %s", s.ID, fate, s.Volumes[0].Volume))
+		}
+	}
+	vms, vmsErr := api.ListVMs(ctx)
+	for _, v := range vms {
+		if v.NodeID == node {
+			notes = append(notes, fmt.Sprintf("VM %s stays: move it with `cloister vm move %s NODE`", v.Name, v.ID))
+		}
+	}
+	classes, classesErr := api.ListStorageClasses(ctx)
+	drivers := make(map[string]types.StorageDriver)
+	for _, c := range classes {
+		drivers[c.Name] = types.StorageDriver(c.Driver)
+	}
+	volumes, err := api.ListVolumes(ctx)
+	for _, v := range volumes {
+		switch stored := (types.Volume{Driver: drivers[v.Class]}); {
+		case v.NodeID != node || !stored.NodeLocal():
+		case len(v.MountedBy) > 0 && !force:
+			notes = append(notes, fmt.Sprintf("volume %s stays: sandbox %s mounts it", v.Name, v.MountedBy[0]))
+		default:
+			notes = append(notes, fmt.Sprintf("volume %s moves", v.Name))
+		}
+	}
+	return notes, cmp.Or(vmsErr, classesErr, err)
 }

@@ -1,0 +1,26 @@
+package hosts_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+func TestDrainPlan(t *testing.T) {
+	m := harness.NewCluster(t, harness.Shape{AllInOne: true}).Server
+	run := func(args ...string) string { t.Helper(); return strings.TrimSpace(mustRun(t, m, args...)) }
+	run("volume", "create", "busy")
+	run("volume", "create", "idle")
+	plain, mounter := run("sandbox", "create"), run("sandbox", "create", "--volume", "busy:/data")
+	run("image", "add", "small", smallDisk(t))
+	run("vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
+
+	out, code := try(t, m, "node", "drain", m.Name, "--dry-run")
+	hasAll(t, out, code, 0, plain, "sandbox "+mounter+" stays", "VM one stays", "volume busy stays", "volume idle moves")
+	out, code = try(t, m, "node", "drain", m.Name, "--dry-run", "--force")
+	hasAll(t, out, code, 0, "sandbox "+mounter+" is killed", "volume busy moves")
+	if out, _ = m.CLI(t.Context(), "node", "drain", m.Name, "--dry-run", "-o", "json"); strings.Contains(out, mounter) {
+		t.Errorf("a sandbox with a volume would move: %s", out)
+	}
+}
