@@ -1,6 +1,9 @@
 package preflight
 
-import "testing"
+import (
+	"testing"
+	"testing/fstest"
+)
 
 func TestEvalClient(t *testing.T) {
 	for _, tt := range []struct {
@@ -14,6 +17,28 @@ func TestEvalClient(t *testing.T) {
 	} {
 		if f := evalClient(tt.client); f.Level != tt.level || f.Remedy != tt.remedy || f.Check != "storage driver "+tt.client.Driver {
 			t.Errorf("%+v: %+v", tt.client, f)
+		}
+	}
+}
+
+func TestMayHaveClient(t *testing.T) {
+	const index = "lib/modules/6.1/modules.dep"
+	for name, tt := range map[string]struct {
+		files map[string]string
+		want  bool
+	}{
+		"built in":          {map[string]string{"proc/filesystems": "nodev\tnfs\n"}, true},
+		"no module support": {map[string]string{"proc/filesystems": "nodev\tnfsd\n"}, false},
+		"loadable":          {map[string]string{"proc/modules": "", index: "kernel/fs/nfs/nfs.ko.xz:\n"}, true},
+		"not installed":     {map[string]string{"proc/modules": "", index: "kernel/fs/nfsd/nfsd.ko.xz:\n"}, false},
+		"container":         {map[string]string{"proc/modules": ""}, true},
+	} {
+		root := fstest.MapFS{"proc/sys/kernel/osrelease": {Data: []byte("6.1\n")}}
+		for path, text := range tt.files {
+			root[path] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := mayHaveClient(root, "nfs"); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }

@@ -54,6 +54,11 @@ func (w *worker) checkStorage(f *installer.Facts) []preflight.Finding {
 	if len(f.MissingPackages) > 0 && s.Offline && !f.BundleMissing {
 		fail("packages", "the storage classes need "+strings.Join(f.MissingPackages, ", "), "add them to the bundle with `bundle create --package`, or install them")
 	}
+	for _, driver := range s.Drivers {
+		if found, lacks := preflight.MissingKernelClient(driver, true); lacks && !slices.Contains(f.Findings, found) && !slices.Contains(out, found) {
+			out = append(out, found)
+		}
+	}
 	if s.ServesNFS && !systemd.Available() {
 		fail("nfs server", "nfs_server_enable needs systemd", "run your own NFS server, and set nfs_client_enable")
 	}

@@ -29,10 +29,14 @@ func TestInstallRunsNFSServer(t *testing.T) {
 	srv.Write("/root/open.yaml", light(lab, asYAML)+"network-deny: [192.168.0.0/16]\n")
 	srv.fails(install+" --config open.yaml --dry-run", "sandboxes can reach the NFS server")
 
+	checks, _ := srv.Sh("cloister doctor -i hosts.ini")
 	out, code := srv.Sh(install + " --config all.yaml")
 	srv.contains(install, out, []string{"packages (nfs-ganesha, nfs-ganesha-vfs), nfs", "packages (nfs-common)", "storage class nfs-server"})
 	if _, created := srv.Sh("cloister volume create v"); (code == 0) != (created == 0) || (code == 0) != strings.Contains(out, "The cluster is ready") {
 		t.Errorf("install exited with %d and volume create with %d:\n%s", code, created, out)
+	}
+	if strings.Contains(out, "No such device") != strings.Contains(checks, "the kernel has no nfs module: this node cannot") {
+		t.Errorf("doctor disagrees with install about the kernel:\n%s\n%s", checks, out)
 	}
 	n1.ok("test -x /sbin/mount.nfs")
 	srv.ok("cloister storage-class ls -o json", `"server": "`+srv.Addr.String()+`"`)
