@@ -150,3 +150,17 @@ func TestLaunchedClusterGrows(t *testing.T) {
 	l.Leader(l.hosts...)
 	awaitWork(t, l.hosts[2], box.ID)
 }
+
+// TestLaunchWithoutHost1 has a waiting host create the cluster. Host 1 must join it although it names no other host.
+func TestLaunchWithoutHost1(t *testing.T) {
+	l := newLaunchLab(t, "one", "two", "three", "four")
+	out, code := l.tryLaunch(2, l.hosts[0].Addr.String())
+	hasAll(t, out, code, 0, "waiting for host 1", "--create")
+	l.run(2, "resume")
+	out, code = l.tryLaunch(4, "--create")
+	hasAll(t, out, code, 1, "host 4 does not become a server")
+	l.launch(2, "--create")
+	l.launch(3, "--create", l.hosts[1].Addr.String())
+	l.launch(1)
+	l.Leader(l.hosts[:3]...)
+}

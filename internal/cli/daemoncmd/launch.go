@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
+	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 )
@@ -40,7 +41,8 @@ func (dc commands) launchCommand() *cobra.Command {
 		Long: "Form a cluster by peer discovery, starting hosts in any order.\n\n" +
 			"Give each host a unique --id and the same token. The token is a shared secret of at least 16\n" +
 			"characters, and is never sent over the network. Host 1 creates the cluster, unless another host\n" +
-			"already belongs to one. The others wait for it and join. A waiting host can create sandboxes locally.\n\n" +
+			"already belongs to one. The others wait for it and join. A waiting host can create sandboxes locally.\n" +
+			"If host 1 is unavailable, pass --create on host 2 or 3. Host 1 then joins like any other host.\n\n" +
 			"Hosts 1 to 3 of a new cluster become servers, so that any one host can fail once all three have joined.\n" +
 			"The token then grants all secrets of the cluster. `--servers 1` on host 1 creates a single server.\n\n" +
 			"Each HOST is a peer to contact for discovery. One is enough; it may be this host, and need not be\n" +
@@ -54,10 +56,11 @@ func (dc commands) launchCommand() *cobra.Command {
 	fs.Uint32Var(&f.Number, "id", 0, "unique `number` of this host, starting at 1")
 	fs.StringVar(&f.Token, "token", "", "shared `secret` of all launched hosts [CLOISTER_JOIN_TOKEN]")
 	fs.Uint32Var(&f.Servers, "servers", 0, "hosts with an --id up to this `number` become servers: 1, 3 or 5 (default: 3 for a new cluster)")
+	fs.BoolVar(&f.Create, "create", false, "create the cluster on this host, unless it finds a cluster or host 1")
 	f.register(c)
 	f.registerNoService(c)
 	fs.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
-		f.Hidden = f.Hidden || !slices.Contains([]string{"id", "token", "servers", "detach", "no-service", "data-dir", "config", "help"}, f.Name)
+		f.Hidden = f.Hidden || !slices.Contains([]string{"id", "token", "servers", "create", "detach", "no-service", "data-dir", "config", "help"}, f.Name)
 	})
 	c.RunE = func(c *cobra.Command, hosts []string) error {
 		f.Hosts = hosts
@@ -86,6 +89,9 @@ func (dc commands) launch(c *cobra.Command, f launchFlags) error {
 		}
 	}
 	f.Version, f.LogTo, s.start.Command = dc.Version, dc.Err, "launch"
+	if err := stopToCreate(c.Context(), s, &f); err != nil {
+		return err
+	}
 	if _, runs := datadir.HolderOf(s.DataDir); runs && f.events == 0 {
 		return dc.launchAgain(c.Context(), s.Config, &f)
 	}
@@ -94,23 +100,41 @@ func (dc commands) launch(c *cobra.Command, f launchFlags) error {
 		if f.Servers > 0 {
 			args = append(args, fmt.Sprint("--servers=", f.Servers))
 		}
+		if f.Create {
+			args = append(args, "--create")
+		}
 		return dc.startBackground(c.Context(), s, background{install: true, noService: f.noService, args: args})
 	}
 	return dc.launchForeground(c, s, &f.Options, f.events)
 }
 
-// newToken checks the flags of a first launch, and generates a token for host 1 if it has none.
+// stopToCreate stops a daemon that waits for a cluster, if the host is now to create one. Its sandboxes continue to run.
+func stopToCreate(ctx context.Context, s *settings, f *launchFlags) error {
+	if !f.Create || f.events != 0 {
+		return nil
+	}
+	if is, err := join.ReadState(s.DataDir); err != nil || !is.Running || is.Role != "" {
+		return err
+	}
+	if err := discovery.Check(s.Config, f.Options); err != nil {
+		return err
+	}
+	_, err := stop(ctx, s, daemon.StopTimeout(s.Config))
+	return err
+}
+
+// newToken checks the flags of a first launch, and generates a token for the host that creates the cluster if it has none.
 func (dc commands) newToken(f *launchFlags) error {
 	switch {
 	case f.Number == 0:
 		return &command.UsageError{Err: errors.New("launch: --id N is required and must be unique for each host; host 1 creates the cluster")}
 	case f.Token != "":
 		return nil
-	case f.Number != 1:
+	case f.Number != discovery.Founder && !f.Create:
 		return &command.UsageError{Err: errors.New("launch: --token is required; use the same token as on the other hosts")}
 	}
 	f.Token = strings.ToLower(rand.Text())
-	_, _ = fmt.Fprintf(dc.Err, "launch the other hosts, each with its own --id:\n\n  sudo cloister launch --id 2 --token %s --detach %s\n\n", f.Token, socket.OwnAddress(socket.DefaultRouteProbe))
+	_, _ = fmt.Fprintf(dc.Err, "launch the other hosts, each with its own --id:\n\n  sudo cloister launch --id %d --token %s --detach %s\n\n", f.Number+1, f.Token, socket.OwnAddress(socket.DefaultRouteProbe))
 	return nil
 }
 

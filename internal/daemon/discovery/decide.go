@@ -31,11 +31,32 @@ func Decide(r *Record, name string, peers []gossip.Peer, targets []gossip.Target
 	}
 	untried := slices.ContainsFunc(targets, func(t gossip.Target) bool { return !t.Tried || !t.Reached && !t.Self && patient })
 	listening := patient && r.Servers != 1 // see watchFounder
-	if r.Number == Founder && !untried && !listening {
-		return Decision{Create: true}, nil
+	switch creator := creatorOf(r, peers); {
+	case creator != r.Number:
+		v.Status = waitStatus(r, creator, peers, targets)
+	case untried || listening:
+		v.Status = fmt.Sprintf("host %d is checking its targets for an existing cluster", r.Number)
+	default:
+		v.Create = true
 	}
-	v.Status = waitStatus(r, peers, targets)
 	return v, nil
+}
+
+// creatorOf returns the lowest launch ID among the online hosts that may create the cluster, or else that of host 1.
+func creatorOf(r *Record, peers []gossip.Peer) uint32 {
+	var candidates []uint32
+	if r.Creates || r.Number == Founder {
+		candidates = append(candidates, r.Number)
+	}
+	for _, p := range peers {
+		if p.Online && p.Machine != r.Machine && (p.Creates || p.Number == Founder) {
+			candidates = append(candidates, p.Number)
+		}
+	}
+	if len(candidates) == 0 {
+		return Founder
+	}
+	return slices.Min(candidates)
 }
 
 // existingCluster returns the servers of the existing cluster, from its members' signed notices.
@@ -83,18 +104,17 @@ func checkConflict(r *Record, name string, p *gossip.Peer) error {
 }
 
 // waitStatus describes what the host is waiting for and which peers it has found.
-func waitStatus(r *Record, peers []gossip.Peer, targets []gossip.Target) string {
-	if r.Number == Founder {
-		return "host 1 is checking its targets for an existing cluster"
-	}
+func waitStatus(r *Record, creator uint32, peers []gossip.Peer, targets []gossip.Target) string {
+	advice := "; to start without host 1, launch another of the first hosts with --create"
 	text := fmt.Sprintf("host %d is waiting for host %d to create the cluster", r.Number, Founder)
 	var met, silent, strange []string
 	for _, p := range peers {
 		if p.Online {
 			met = append(met, fmt.Sprintf("%d (%s)", p.Number, p.Name))
 		}
-		if p.Number == Founder {
-			text = fmt.Sprintf("host %d is waiting for host %d (%s), which is about to create the cluster", r.Number, Founder, p.Name)
+		if p.Number == creator && p.Online {
+			advice = ""
+			text = fmt.Sprintf("host %d is waiting for host %d (%s), which is about to create the cluster", r.Number, creator, p.Name)
 		}
 	}
 	for _, t := range targets {
@@ -113,5 +133,5 @@ func waitStatus(r *Record, peers []gossip.Peer, targets []gossip.Target) string 
 	if len(strange) > 0 {
 		text += "; launched with another token: " + strings.Join(strange, ", ")
 	}
-	return text
+	return text + advice
 }

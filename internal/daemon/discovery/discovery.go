@@ -24,6 +24,8 @@ type Options struct {
 	Number uint32
 	// Servers is the highest launch ID that becomes a server. 0 means the cluster's choice, and 3 for a new cluster.
 	Servers uint32
+	// Create lets this host create the cluster if it finds neither a cluster nor host 1.
+	Create bool
 	// Token is the secret that all hosts of the cluster share.
 	Token string
 	// Hosts are the HOST or HOST:PORT addresses to dial. They may include this host and hosts that are not running yet.
@@ -151,7 +153,7 @@ func Check(cfg *config.Config, o Options) error {
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return errdefs.Conflictf("the daemon on %s was not launched: stop it with `cloister down`, then run `cloister launch` again; its sandboxes continue to run", cfg.DataDir)
 	}
-	if o.Servers != 0 && o.Servers != max(was.Servers, 1) {
+	if restarts := o.Create && !datadir.IsServer(cfg.DataDir); !restarts && o.Servers != 0 && o.Servers != max(was.Servers, 1) {
 		return errdefs.Conflictf("this host runs with --servers %d: stop it with `cloister down`, then launch again; its sandboxes continue to run", max(was.Servers, 1))
 	}
 	next, err := launchRecord(cfg, &o)
@@ -198,6 +200,10 @@ func launchRecord(cfg *config.Config, o *Options) (Record, error) {
 	if err := record.CheckSame(cmp.Or(o.Number, record.Number), record.Key); err != nil {
 		return record, err
 	}
+	if last := cmp.Or(o.Servers, record.Servers, defaultServers); o.Create && record.Number > last {
+		return record, errdefs.Invalidf("--create: host %d does not become a server: use it on a host with an ID up to %d", record.Number, last)
+	}
+	record.Creates = o.Create
 	return record, changeTargets(&record, client.ChangeTargetsRequest{Connect: o.Hosts}, strings.TrimPrefix(cfg.MemberAddr, ":"))
 }
 

@@ -191,3 +191,21 @@ func TestRequestInvite(t *testing.T) {
 		t.Errorf("from a server that does not know the token: %v; want it denied", err)
 	}
 }
+
+func TestOneHostCreates(t *testing.T) {
+	for name, tt := range map[string]struct {
+		peer  gossip.Peer
+		waits string
+	}{
+		"host 1 is offline":     {gossip.Peer{Notice: gossip.Notice{Number: 1}}, ""},
+		"host 1 is online":      {gossip.Peer{Notice: gossip.Notice{Number: 1}, Online: true}, "waiting for host 1"},
+		"a lower host waits":    {gossip.Peer{Notice: gossip.Notice{Number: 2}, Online: true}, ""},
+		"a lower host creates":  {gossip.Peer{Notice: gossip.Notice{Number: 2, Creates: true}, Online: true}, "waiting for host 2"},
+		"a higher host creates": {gossip.Peer{Notice: gossip.Notice{Number: 4, Creates: true}, Online: true}, ""},
+	} {
+		got, err := discovery.Decide(&discovery.Record{Machine: "m", Number: 3, Creates: true}, "own", []gossip.Peer{tt.peer}, nil, false)
+		if err != nil || got.Create != (tt.waits == "") || !strings.Contains(got.Status, tt.waits) {
+			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+	}
+}

@@ -22,10 +22,22 @@ func (c *Pool) watchFounder(ctx context.Context) {
 		switch last := c.currentRecord().FounderAddress; {
 		case i < 0 && last != "":
 			_ = c.peers.Dial(ctx, last) // it is usually down
+		case i < 0:
+			c.targets.Redial() // another host has created the cluster, and host 1 may be among these
 		case i >= 0 && peers[i].Address != last && peers[i].Signed:
 			if err := c.update(func(r *Record) { r.FounderAddress = peers[i].Address }); err != nil {
 				c.log.WarnContext(ctx, "cannot save the address of host 1", slog.Any("err", err))
 			}
 		}
 	}
+}
+
+// stillCreates reports whether --create still applies. A host that has seen another creator must not take over while that one restarts as a
+// server.
+func (c *Pool) stillCreates() bool {
+	peers := c.peers.Peers()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.record.Creates = c.record.Creates && creatorOf(&c.record, peers) == c.record.Number
+	return c.record.Creates
 }

@@ -25,7 +25,7 @@ import (
 // MaxNumber is the highest launch ID.
 const MaxNumber = 65535
 
-// Founder is the launch ID of the host that creates the cluster.
+// Founder is the launch ID of the host that creates the cluster by default.
 const Founder = 1
 
 // defaultServers is the number of servers in a new cluster.
@@ -55,6 +55,8 @@ type Record struct {
 	Learned []string `json:"learned,omitempty"`
 	// FounderAddress is the last known address of host 1. Only the other servers store it.
 	FounderAddress string `json:"founder_address,omitempty"`
+	// Creates lets this host create the cluster in place of host 1. It applies to one launch, and is not stored.
+	Creates bool `json:"-"`
 }
 
 // Read loads a launch record. It returns ErrNotFound if the host was not launched.

@@ -42,6 +42,8 @@ const (
 	// targetGrace is how long the founder waits for an existing cluster, and how long other hosts wait before they report that they are
 	// waiting.
 	targetGrace = 3 * time.Second
+	// createGrace replaces targetGrace with --create. It exceeds the interval at which members dial a host that they have lost.
+	createGrace = 8 * time.Second
 	// joinRetryInterval is the retry interval for joining through an unreachable server.
 	joinRetryInterval = time.Second
 )
@@ -59,7 +61,7 @@ func (w *waiting) run(ctx context.Context, record Record) error {
 		return err
 	}
 	c.Notice = func() gossip.Notice {
-		return gossip.Notice{Name: w.cfg.NodeName, Version: w.o.Version, LaunchedAt: record.LaunchedAt}
+		return gossip.Notice{Name: w.cfg.NodeName, Version: w.o.Version, LaunchedAt: record.LaunchedAt, Creates: c.currentRecord().Creates}
 	}
 	var loops sync.WaitGroup
 	loopCtx, stop := context.WithCancel(ctx)
@@ -88,9 +90,13 @@ func (w *waiting) await(ctx context.Context, c *Pool) error {
 	record := c.currentRecord()
 	began, tick := time.Now(), time.NewTicker(joinRetryInterval)
 	defer tick.Stop()
-	later := latecomers{}
+	later, grace := latecomers{}, targetGrace
+	if record.Creates {
+		grace = createGrace
+	}
 	for {
-		patient := time.Since(began) < targetGrace
+		patient := time.Since(began) < grace
+		record.Creates = c.stillCreates()
 		v, err := Decide(&record, w.cfg.NodeName, c.peers.Peers(), c.targets.List(), patient)
 		if err == nil {
 			err = later.refusal(c.targets.List())
@@ -145,7 +151,7 @@ func (w *waiting) joinInAnyRole(ctx context.Context, servers []string, r *Record
 		return w.join(ctx, servers, r, 0)
 	}
 	unfit := w.join(ctx, servers, r, r.Number)
-	if !errors.Is(unfit, errdefs.ErrInvalid) || w.o.Servers != 0 || r.Number > r.Servers || r.Number == Founder {
+	if !errors.Is(unfit, errdefs.ErrInvalid) || w.o.Servers != 0 || r.Number > r.Servers {
 		return unfit
 	}
 	if err := w.join(ctx, servers, r, 0); err != nil {

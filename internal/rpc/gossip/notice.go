@@ -39,6 +39,8 @@ type Notice struct {
 	Version   string
 	// LaunchedAt is when the host was launched, by its own clock.
 	LaunchedAt time.Time
+	// Creates means that the host was launched with --create, and has no cluster yet.
+	Creates bool
 }
 
 // Peer is a host whose notice was received.
@@ -72,7 +74,7 @@ func (c *Pool) Announce(n Notice) error {
 	sequence := max(c.last+1, uint64(time.Now().UnixMicro()))
 	body, err := proto.Marshal(&clusterv1.NoticeBody{
 		Machine: c.cfg.Machine, Number: n.Number, Name: n.Name, Servers: n.Servers, ClusterId: n.ClusterID, Version: n.Version, Sequence: sequence,
-		LaunchedAt: n.LaunchedAt.UnixMicro(),
+		LaunchedAt: n.LaunchedAt.UnixMicro(), Creates: n.Creates,
 	})
 	if err != nil {
 		return fmt.Errorf("encode notice: %w", err)
@@ -165,7 +167,7 @@ func (c *Pool) take(raw *clusterv1.Notice) {
 	h.sequence = body.GetSequence()
 	h.peer = Peer{Signed: len(raw.GetSignature()) > 0, Notice: Notice{
 		Machine: body.GetMachine(), Number: body.GetNumber(), Name: body.GetName(), Servers: body.GetServers(), ClusterID: body.GetClusterId(), Version: body.GetVersion(),
-		LaunchedAt: time.UnixMicro(body.GetLaunchedAt()),
+		LaunchedAt: time.UnixMicro(body.GetLaunchedAt()), Creates: body.GetCreates(),
 	}}
 	c.verify(h)
 	if h.peer.Machine == c.cfg.Machine {

@@ -73,6 +73,17 @@ func (t *Targets) Set(hosts []string) {
 	}
 }
 
+// Redial ends the backoff of the targets that have not responded.
+func (t *Targets) Redial() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, host := range t.configured {
+		if d := t.state[host]; d != nil && d.err != nil && !errors.Is(d.err, errdefs.ErrDenied) {
+			d.next = time.Time{}
+		}
+	}
+}
+
 // List returns the targets in the order that they were given.
 func (t *Targets) List() []Target {
 	own := t.pool.Address()

@@ -564,7 +564,9 @@ type NoticeBody struct {
 	// A notice with a higher sequence number replaces the host's earlier ones.
 	Sequence uint64 `protobuf:"varint,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// The launch time, in microseconds since 1970. Of two hosts with the same number, the earlier one wins.
-	LaunchedAt    int64 `protobuf:"varint,8,opt,name=launched_at,json=launchedAt,proto3" json:"launched_at,omitempty"`
+	LaunchedAt int64 `protobuf:"varint,8,opt,name=launched_at,json=launchedAt,proto3" json:"launched_at,omitempty"`
+	// The host was launched with --create, and has no cluster yet.
+	Creates       bool `protobuf:"varint,9,opt,name=creates,proto3" json:"creates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -653,6 +655,13 @@ func (x *NoticeBody) GetLaunchedAt() int64 {
 		return x.LaunchedAt
 	}
 	return 0
+}
+
+func (x *NoticeBody) GetCreates() bool {
+	if x != nil {
+		return x.Creates
+	}
+	return false
 }
 
 // Notices is a host's full gossip state.
@@ -1357,7 +1366,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06Notice\x12\x12\n" +
 	"\x04body\x18\x01 \x01(\fR\x04body\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"\xe2\x01\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\xfc\x01\n" +
 	"\n" +
 	"NoticeBody\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
@@ -1369,7 +1378,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1a\n" +
 	"\bsequence\x18\a \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vlaunched_at\x18\b \x01(\x03R\n" +
-	"launchedAt\"7\n" +
+	"launchedAt\x12\x18\n" +
+	"\acreates\x18\t \x01(\bR\acreates\"7\n" +
 	"\aNotices\x12,\n" +
 	"\anotices\x18\x01 \x03(\v2\x12.cluster.v1.NoticeR\anotices\"\xc2\x01\n" +
 	"\fJoinResponse\x12 \n" +
