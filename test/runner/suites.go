@@ -238,7 +238,7 @@ func upgradeParts() []part {
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
 				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade", "TestGVisorUpdate",
-				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode",
+				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode", "TestRolloutSurvivesPowerLoss",
 			},
 		},
 	}

@@ -49,6 +49,7 @@ func (dc commands) run(c *cobra.Command, f *startFlags) error {
 		if err := checkDataExists(at); err != nil {
 			return err
 		}
+		dc.resumeUpgrade(at.DataDir) // the new version may reject the settings
 		how = forService
 	}
 	s, err := dc.load(c.Flags(), nil, how)

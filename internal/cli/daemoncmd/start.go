@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -109,6 +110,7 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 		syscall.CloseOnExec(events)
 		notify = sendEvents(os.NewFile(uintptr(events), "start events"))
 	}
+	dc.resumeUpgrade(s.DataDir)
 	err := daemon.Run(c.Context(), s.Config, daemon.Options{
 		Roles: r, Version: dc.Version, LogTo: dc.Err, Notify: func(e daemon.Event) {
 			if e.Ready != nil {
@@ -127,6 +129,13 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 		return &command.UsageError{Err: err} // systemd does not retry this exit code
 	}
 	return err
+}
+
+// resumeUpgrade continues an interrupted upgrade of this host. A failure does not prevent the start.
+func (dc commands) resumeUpgrade(dataDir string) {
+	if err := upgrade.ResumeJob(dataDir, dc.Version); err != nil {
+		_, _ = fmt.Fprintf(dc.Err, "warning: cannot resume the interrupted upgrade: %v\n", err)
+	}
 }
 
 // sendEvents returns a function that sends start events to the waiting command, which may exit at any time.

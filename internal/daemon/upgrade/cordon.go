@@ -7,10 +7,11 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/nodes"
 )
 
 // CordonReason marks the nodes that an upgrade has cordoned, so that the next run can uncordon them after an interruption.
-const CordonReason = "upgrade in progress"
+const CordonReason = nodes.UpgradeReason
 
 // createsTimeout limits the wait for a node's in-flight creates.
 const createsTimeout = 30 * time.Second
@@ -35,12 +36,12 @@ func Cordon(ctx context.Context, api *client.Client, id string) error {
 
 // Uncordon undoes every Cordon.
 func Uncordon(ctx context.Context, api *client.Client) error {
-	nodes, err := api.ListNodes(ctx)
+	all, err := api.ListNodes(ctx)
 	if err != nil {
 		return fmt.Errorf("list the nodes: %w", err)
 	}
-	for i := range nodes {
-		if n := &nodes[i]; n.Cordoned && n.CordonReason == CordonReason {
+	for i := range all {
+		if n := &all[i]; n.Cordoned && n.CordonReason == CordonReason {
 			if _, err := api.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(false)}); err != nil {
 				return fmt.Errorf("uncordon node %s: %w", n.Name, err)
 			}

@@ -52,6 +52,8 @@ type Job struct {
 	// Previous is the version that a rollback restores. Saved has the contents of its settings files, or nil for a missing file.
 	Previous string           `json:"previous"`
 	Saved    durable.Contents `json:"saved"`
+	// Daemon is the PID of the new version's daemon if the job is resumed, and otherwise 0.
+	Daemon int `json:"daemon,omitempty"`
 
 	lock *os.File
 }
@@ -84,15 +86,16 @@ func (j *Job) save(settings []string) error {
 	if err := saveRunning(holder.PID, j.previousBinary()); err != nil {
 		return fmt.Errorf("save the running binary: %w", err)
 	}
-	return nil
+	return writeState(j.DataDir, jobFile, j)
 }
 
 // Cancel restores the files of a job that was not started, and unlocks the host.
 func (j *Job) Cancel() error { return errors.Join(j.restore(), j.lock.Close()) }
 
-// restore puts the saved binary and settings back.
+// restore puts the saved binary and settings back. The binary goes last, because only the new one resumes the job.
 func (j *Job) restore() error {
-	return errors.Join(durable.Move(j.previousBinary(), j.Binary), j.Saved.Restore())
+	defer j.forget()
+	return errors.Join(j.Saved.Restore(), durable.Move(j.previousBinary(), j.Binary))
 }
 
 // Start hands the job and the lock to a supervisor, which runs this process's binary in its own session. After an error, the job is canceled.
@@ -138,14 +141,22 @@ func Supervise(ctx context.Context, in io.Reader) error {
 }
 
 func (j *Job) run(ctx context.Context) error {
+	if j.Daemon != 0 {
+		return j.conclude(ctx, baseline{}, j.awaitDaemon(ctx))
+	}
 	before := observe(ctx, j.DataDir, j.AddressChanges)
 	if j.Staged != "" {
 		if err := durable.Move(j.Staged, j.Binary); err != nil {
 			return errors.Join(fmt.Errorf("replace the binary: %w", err), j.restore())
 		}
 	}
-	cause := j.restart(ctx, func(ctx context.Context) error { return checkHealth(ctx, j.DataDir, j.Version, before) })
+	return j.conclude(ctx, before, j.restart(ctx, func(ctx context.Context) error { return checkHealth(ctx, j.DataDir, j.Version, before) }))
+}
+
+// conclude ends the job. cause is why the new version is not healthy, or nil.
+func (j *Job) conclude(ctx context.Context, before baseline, cause error) error {
 	if cause == nil {
+		j.forget()
 		_ = os.Remove(j.previousBinary()) // otherwise the next job replaces it
 		return nil
 	}

@@ -22,6 +22,7 @@ const Dir = "upgrade"
 // The files in Dir.
 const (
 	jobLock     = "job.lock"
+	jobFile     = "job.json"
 	resultFile  = "result.json"
 	rolloutLock = "rollout.lock"
 	pendingFile = "pending.json"

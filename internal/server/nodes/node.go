@@ -175,7 +175,7 @@ func (h *NodeChange) cordon(s *types.NodeSettings, now time.Time) {
 		}
 		s.Cordoned, s.Reason, s.Drain = false, "", nil
 	case s.Cordoned:
-		if h.Reason != "" {
+		if h.Reason != "" || s.Reason == UpgradeReason { // an operator's cordon must not expire
 			s.Reason = h.Reason
 		}
 	default:

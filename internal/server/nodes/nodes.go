@@ -85,5 +85,6 @@ func (ns *Manager) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { ns.watchNodes(ctx) })
 	loops.Go(func() { ns.runDrains(ctx) })
+	loops.Go(func() { ns.expireCordons(ctx) })
 	loops.Wait()
 }
