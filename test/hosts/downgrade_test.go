@@ -73,3 +73,24 @@ func TestDowngrade(t *testing.T) {
 		run("sandbox", "kill", restored)
 	}
 }
+
+func TestCheckDowngrade(t *testing.T) {
+	m := harness.NewCluster(t, harness.Shape{AllInOne: true}).Server
+	mustRun(t, m, "project", "create", "course")
+	mustRun(t, m, "project", "set-egress", "course", "--no-internet")
+	mustRun(t, m, "image", "add", "small", smallDisk(t))
+	for _, args := range [][]string{{"plain"}, {"closed", "--no-internet"}, {"efi", "--firmware", "uefi"}} {
+		mustRun(t, m, append([]string{"vm", "create", "--image", "small", "--memory", "64MiB", "--disk", "64MiB", "--no-start"}, args...)...)
+	}
+	out, code := try(t, m, "upgrade", "--check-downgrade", "0.2")
+	for _, want := range []string{"cannot read its checkpoints", "closed gets internet access", "efi loses its hardware settings", "course loses its ceiling"} {
+		hasAll(t, out, code, 6, want)
+	}
+	if strings.Contains(out, "plain") {
+		t.Errorf("an unaffected VM is listed:\n%s", out)
+	}
+	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3.0")
+	hasAll(t, out, code, 0, "affects no object")
+	out, code = try(t, m, "upgrade", "--check-downgrade", "latest")
+	hasAll(t, out, code, 2, "must be 0.1")
+}

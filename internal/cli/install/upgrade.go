@@ -21,7 +21,7 @@ import (
 )
 
 type upgradeFlags struct {
-	to            string
+	to, downgrade string
 	yes, dryRun   bool
 	noBackup      bool
 	finish        bool
@@ -61,8 +61,9 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
 	healthTimeoutFlag(c, &f.healthTimeout)
 	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint format, which rules out a downgrade")
-	c.MarkFlagsOneRequired("to", "finish")
-	c.MarkFlagsMutuallyExclusive("finish", "to")
+	c.Flags().StringVar(&f.downgrade, "check-downgrade", "", "list what a downgrade to this `release` would affect, and exit with code 6 if there is anything")
+	c.MarkFlagsOneRequired("to", "finish", "check-downgrade")
+	c.MarkFlagsMutuallyExclusive("finish", "to", "check-downgrade")
 	c.MarkFlagsMutuallyExclusive("finish", "dry-run")
 	return c
 }
@@ -120,6 +121,13 @@ func (ic commands) runUpgrade(ctx context.Context, f *upgradeFlags) error {
 	if f.finish {
 		return ic.finishUpgrade(ctx)
 	}
+	if f.downgrade != "" {
+		return ic.checkDowngrade(ctx, f.downgrade)
+	}
+	return ic.upgradeTo(ctx, f)
+}
+
+func (ic commands) upgradeTo(ctx context.Context, f *upgradeFlags) error {
 	to, err := upgrade.Inspect(ctx, f.to)
 	if err != nil {
 		return &command.UsageError{Err: err}
@@ -201,4 +209,27 @@ func (ic commands) finishUpgrade(ctx context.Context) error {
 	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat}, func(w io.Writer) {
 		command.Row(w, "the upgrade is finished: new checkpoints share memory")
 	})
+}
+
+func (ic commands) checkDowngrade(ctx context.Context, release string) error {
+	cfg := daemoncmd.TargetSettings(ic.App)
+	cfg.DataDir = ic.Target.DataDir // also if the settings are invalid
+	losses, err := upgrade.CheckDowngrade(ctx, cfg, release)
+	if errors.Is(err, errdefs.ErrInvalid) {
+		return &command.UsageError{Err: err}
+	} else if err != nil {
+		return err
+	}
+	if len(losses) == 0 {
+		return ic.Print(losses, func(w io.Writer) { command.Row(w, "a downgrade to "+release+" affects no object") })
+	}
+	if err := ic.Print(losses, func(w io.Writer) {
+		command.Row(w, "KIND", "PROJECT", "NAME", "EFFECT")
+		for _, l := range losses {
+			command.Row(w, l.Kind, command.OrDash(l.Project), command.OrDash(l.Name), l.Effect)
+		}
+	}); err != nil {
+		return err
+	}
+	return &command.StateError{Err: fmt.Errorf("a downgrade to %s affects the listed objects: change or delete them first", release)}
 }

@@ -1,0 +1,108 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
+)
+
+// Loss is the effect of a downgrade on one object.
+type Loss struct {
+	Kind    string `json:"kind"`
+	Project string `json:"project,omitempty"`
+	Name    string `json:"name,omitempty"`
+	Effect  string `json:"effect"`
+}
+
+var earlierRelease = regexp.MustCompile(`^v?0\.([1-3])(\.\d+)?$`)
+
+// downgrade collects the losses of a downgrade to the release 0.minor.
+type downgrade struct {
+	api    *client.Client
+	minor  int
+	losses []Loss
+}
+
+// add records a loss if the object uses a feature of the release 0.since.
+func (d *downgrade) add(since int, uses bool, l Loss) {
+	if uses && d.minor < since {
+		d.losses = append(d.losses, l)
+	}
+}
+
+// CheckDowngrade returns what the cluster of a server would lose under an earlier release. Errors: ErrInvalid for an unknown release.
+func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]Loss, error) {
+	m := earlierRelease.FindStringSubmatch(release)
+	if m == nil {
+		return nil, errdefs.Invalidf("release %.40q: must be 0.1, 0.2 or 0.3", release)
+	}
+	api := localAPI(cfg.DataDir)
+	defer api.Close()
+	d := &downgrade{api: api.WithProject(types.AllProjects), losses: []Loss{}}
+	d.minor, _ = strconv.Atoi(m[1]) // one digit
+	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes} {
+		if err := check(ctx); err != nil {
+			return nil, fmt.Errorf("check the downgrade: %w", err)
+		}
+	}
+	return d.losses, nil
+}
+
+func (d *downgrade) checkCluster(ctx context.Context) error {
+	st, statusErr := d.api.GetStatus(ctx)
+	all, err := d.api.ListServers(ctx)
+	d.add(3, len(all.Servers) > 1, Loss{Kind: "cluster", Effect: "does not start, because it has several servers"})
+	d.add(3, !st.UpgradePending, Loss{Kind: "cluster", Effect: "cannot read its checkpoints, because they have a newer format"})
+	d.add(3, st.RestorePending, Loss{Kind: "cluster", Effect: "deletes the snapshots that are newer than the restored backup"})
+	return errors.Join(statusErr, err)
+}
+
+func restricts(l *client.EgressLists) bool { return l != nil && len(l.Allow)+len(l.Deny) > 0 }
+
+func (d *downgrade) checkVMs(ctx context.Context) error {
+	vms, err := d.api.ListVMs(ctx)
+	for _, v := range vms {
+		hardware := v.Firmware != string(types.FirmwareBIOS) || v.Devices != string(types.DevicesVirtio) || v.TPM || len(v.ISOs) > 0
+		d.add(2, true, Loss{"VM", v.Project, v.Name, "cannot run"})
+		d.add(3, restricts(v.Egress), Loss{"VM", v.Project, v.Name, "gets internet access"})
+		d.add(3, hardware, Loss{"VM", v.Project, v.Name, "loses its hardware settings, and may not boot"})
+		d.add(3, v.Protected, Loss{"VM", v.Project, v.Name, "loses its protection against deletion"})
+	}
+	return err
+}
+
+func (d *downgrade) checkRules(ctx context.Context) error {
+	projects, projectsErr := d.api.ListProjects(ctx)
+	for _, p := range projects {
+		d.add(2, p.Name != "default", Loss{"project", p.Name, p.Name, "becomes visible to the keys of the project default"})
+		d.add(3, p.EgressCeiling != nil, Loss{"project", p.Name, p.Name, "loses its ceiling, so its VMs, builds and new sandboxes get internet access"})
+	}
+	templates, templatesErr := d.api.ListTemplates(ctx)
+	for _, t := range templates {
+		d.add(3, restricts(t.Egress), Loss{"template", t.Project, t.ID, "gives new sandboxes internet access"})
+	}
+	workshops, err := d.api.ListWorkshops(ctx)
+	for _, w := range workshops {
+		d.add(3, restricts(w.Egress), Loss{"workshop", w.Project, w.Name, "gives participants internet access"})
+	}
+	return errors.Join(projectsErr, templatesErr, err)
+}
+
+func (d *downgrade) checkSandboxes(ctx context.Context) error {
+	for s, err := range d.api.AllSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}, Limit: 1000}) {
+		if err != nil {
+			return err
+		}
+		rules := &s.Egress
+		d.add(2, len(s.Volumes) > 0, Loss{"sandbox", s.Project, s.ID, "loses its volumes"})
+		d.add(3, len(rules.Allow)+len(rules.Deny)+len(rules.InjectHosts) > 0 || rules.Proxied, Loss{"sandbox", s.Project, s.ID, "loses its outbound rules, and all internet access"})
+	}
+	return nil
+}
