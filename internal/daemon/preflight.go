@@ -64,7 +64,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 	} else {
 		s.MultiHostListeners = many
 	}
-	return preflight.Run(ctx, s)
+	return append(preflight.Run(ctx, s), noexecFindings(cfg)...)
 }
 
 // portsOf returns the listen addresses of the data directory's role, by setting. A host that has not joined is treated as a server.

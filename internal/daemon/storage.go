@@ -6,9 +6,11 @@ import (
 	"encoding/hex"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/internal/node/volume"
@@ -21,7 +23,20 @@ func storageSettings(cfg *config.Config) loopfs.Settings {
 
 // openStorage prepares the node's directory.
 func (d *daemon) openStorage(ctx context.Context) error {
-	return loopfs.Prepare(ctx, storageSettings(d.cfg), d.log, func() { d.notify(Event{Step: "creating the storage image"}) })
+	if err := loopfs.Prepare(ctx, storageSettings(d.cfg), d.log, func() { d.notify(Event{Step: "creating the storage image"}) }); err != nil {
+		return err
+	}
+	return datadir.CheckExecutable(d.path("node"), "data-dir")
+}
+
+// noexecFindings reports a node directory from which no program can run. A storage image has its own mount options.
+func noexecFindings(cfg *config.Config) []preflight.Finding {
+	err := datadir.CheckExecutable(filepath.Join(cfg.DataDir, "node"), "data-dir")
+	if err == nil || cfg.ServerOnly || loopfs.Wanted(storageSettings(cfg)) {
+		return nil
+	}
+	detail, remedy, _ := strings.Cut(err.Error(), "; ")
+	return []preflight.Finding{{Check: "file system", Level: preflight.LevelFail, Detail: detail, Remedy: remedy}}
 }
 
 // storageMounts returns the directory in which network file systems are mounted. It is outside the data directory, so that deleting that

@@ -15,6 +15,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
 
 // HostCommand is a run of this binary in the host's mount and cgroup namespaces.
@@ -46,6 +48,9 @@ const podMarker = "/dev/termination-log"
 func (h *HostCommand) runOnThread(ctx context.Context) error {
 	if err := errors.Join(unix.Unshare(unix.CLONE_FS), enterNamespace("cgroup"), enterNamespace("mnt")); err != nil {
 		return fmt.Errorf("enter the host's namespaces, which needs a privileged pod with hostPID: %w", err)
+	}
+	if err := datadir.CheckExecutable(filepath.Dir(h.Binary), "the chart's value node.dataDir"); err != nil {
+		return err
 	}
 	if err := copySelf(h.Binary); err != nil {
 		return fmt.Errorf("copy the binary to the host: %w", err)
