@@ -24,6 +24,8 @@ server:
   storage:
     size: 20Gi
     className: ""
+  serviceAccount:
+    annotations: {}
   service:
     type: ClusterIP
     annotations: {}
@@ -43,6 +45,10 @@ node:
   networkDeny: [10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16]
   # Also deny the addresses of the Kubernetes API.
   denyKubernetesAPI: true
+  # With either value, nodes get their own service account instead of the namespace's default one.
+  serviceAccount:
+    create: false
+    annotations: {}
   settings: {}
   # Sandboxes run outside the pod, so limits have no effect on them. Requests keep other pods from claiming their capacity.
   resources:

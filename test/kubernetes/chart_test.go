@@ -22,6 +22,9 @@ func TestChartRenders(t *testing.T) {
 		"domain=example.org,settings.acme=true":                              {"CLOISTER_ACME", "port: 443"},
 		"domain=example.org,tls.secretName=wild,ingress.enabled=true":        {`host: "api.example.org"`, `hosts: ["*.example.org"]`, "CLOISTER_INSECURE_LISTEN"},
 		"domain=example.org,gateway.parentRefs[0].name=public":               {"kind: HTTPRoute", `hostnames: ["*.example.org"]`},
+		"node.serviceAccount.annotations.role=n,server.serviceAccount.annotations.role=s": {
+			"serviceAccountName: a-cloister-node", `annotations: {"role":"n"}`, `annotations: {"role":"s"}`,
+		},
 		"monitoring.serviceMonitor=true,monitoring.alerts=true,monitoring.dashboard=true,monitoring.labels.team=a": {
 			"kind: ServiceMonitor", "alert: CloisterNoLeader", `"grafana_dashboard":"1"`, `"team":"a"`,
 		},

@@ -10,7 +10,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/miekg/dns"
@@ -34,12 +36,44 @@ func (h *HostCommand) Run(ctx context.Context) error {
 	if _, err := os.Stat(podMarker); err != nil {
 		return errors.New("this command runs only in a pod of the Helm chart")
 	}
+	release, err := h.exposeTokens()
+	defer release()
+	if err != nil {
+		return err
+	}
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread exits with the goroutine
 		done <- h.runOnThread(ctx)
 	}()
 	return <-done
+}
+
+// exposeTokens makes the token files of the pod's AWS role readable from the host's mount namespace, until release is called. It refers to
+// their directories, because the kubelet replaces the files.
+func (h *HostCommand) exposeTokens() (release func(), err error) {
+	var dirs []*os.File
+	release = func() {
+		for _, dir := range dirs {
+			_ = dir.Close() // only a reference
+		}
+	}
+	h.Environ = slices.Clone(h.Environ)
+	for i, variable := range h.Environ {
+		name, path, _ := strings.Cut(variable, "=")
+		if path == "" || name != "AWS_WEB_IDENTITY_TOKEN_FILE" && name != "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE" {
+			continue
+		}
+		dir, err := os.Open(filepath.Dir(path))
+		if errors.Is(err, os.ErrNotExist) {
+			continue // it may be a path on the host
+		} else if err != nil {
+			return release, fmt.Errorf("open the directory of %s: %w", name, err)
+		}
+		dirs = append(dirs, dir)
+		h.Environ[i] = fmt.Sprintf("%s=/proc/%d/fd/%d/%s", name, os.Getpid(), dir.Fd(), filepath.Base(path))
+	}
+	return release, nil
 }
 
 // podMarker is a file that the kubelet mounts into each container.

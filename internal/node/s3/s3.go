@@ -107,8 +107,10 @@ func New(cfg Config) (*Bucket, error) {
 		}
 		standard.Proxy, transport = envproxy.For, standard
 	}
+	own := &role{next: transport}
+	own.Endpoint = cfg.RoleEndpoint
 	client, err := minio.New(u.Host, &minio.Options{
-		Secure: secure, Region: cfg.Region, Transport: regions{transport}, BucketLookup: lookup, Creds: signer(cfg, u),
+		Secure: secure, Region: cfg.Region, Transport: regions{own}, BucketLookup: lookup, Creds: signer(cfg, u, own),
 	})
 	if err != nil {
 		return nil, errdefs.Invalidf("bucket %.80q at %s: %v", cfg.Bucket, u.Host, err)

@@ -2,6 +2,9 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "cloister.metadata" $server | nindent 2 }}
+  {{- with (.Values.server.serviceAccount).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 {{- range list "servers" "members" "admin" }}
 ---
 # The leader fills this Secret.

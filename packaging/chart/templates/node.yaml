@@ -1,4 +1,5 @@
 {{- $node := list . "node" }}{{ $guard := list . "guard" -}}
+{{- $ownAccount := or (.Values.node.serviceAccount).create (.Values.node.serviceAccount).annotations -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {{- include "cloister.metadata" $node | nindent 2 }}
@@ -10,6 +11,9 @@ spec:
       labels: {{- include "cloister.labels" $node | nindent 8 }}
     spec:
       {{- include "cloister.pod" $node | nindent 6 }}
+      {{- if $ownAccount }}
+      serviceAccountName: {{ include "cloister.name" . }}-node
+      {{- end }}
       containers:
         - ports:
             - {name: node, containerPort: 3004}
@@ -34,3 +38,10 @@ template:
       - resources:
           requests: {cpu: 1m, memory: 16Mi}
         {{- include "cloister.container" $guard | nindent 8 }}
+{{- if $ownAccount }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- include "cloister.metadata" $node | nindent 2 }}
+  annotations: {{ toJson .Values.node.serviceAccount.annotations }}
+{{- end }}
