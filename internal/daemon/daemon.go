@@ -209,6 +209,7 @@ func (d *daemon) build(ctx context.Context) error {
 		build  func(context.Context) error
 	}{
 		{true, d.readLaunch},
+		{true, d.chooseOverlay},
 		{d.roles.Node, d.openStorage},
 		{d.roles.Node, func(context.Context) error { datadir.ReleaseSpare(d.cfg.DataDir); return nil }}, // it may be in the storage image
 		{d.roles.Server && !replicated, d.buildSingleServer},

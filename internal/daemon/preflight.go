@@ -127,7 +127,8 @@ func overlaps(ctx context.Context, cfg *config.Config) ([]preflight.Overlap, err
 	if err != nil {
 		return nil, err
 	}
-	between, err := guestnet.Conflicts(guestnet.ForOverlay, cfg.Overlay(), name)
+	overlay := plannedOverlay(cfg)
+	between, err := guestnet.Conflicts(guestnet.ForOverlay, overlay, name)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +136,7 @@ func overlaps(ctx context.Context, cfg *config.Config) ([]preflight.Overlap, err
 	for _, c := range found {
 		out = append(out, preflight.Overlap{Kind: c.Kind, Text: c.Text, Remedy: c.Remedy})
 	}
-	if cfg.Overlay().Overlaps(cfg.Range()) {
+	if overlay.Overlaps(cfg.Range()) {
 		out = append(out, preflight.Overlap{
 			Kind: preflight.OverlapNetworks, Text: fmt.Sprintf("overlay-range %s overlaps network-range %s: this node cannot run sandboxes in networks", cfg.Overlay(), cfg.Range()),
 			Remedy: "choose another overlay-range on the server",

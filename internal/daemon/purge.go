@@ -26,7 +26,7 @@ import (
 // owned returns the entries of a data directory that belong to Cloister. A purge leaves all others.
 func owned() []string {
 	return []string{
-		"node", "server", join.StagingDir, join.ReplacedDir, join.IdentityDir, discovery.File, config.StartFile, upgrade.Dir, backup.StagingDir, backup.ReplacedDir,
+		"node", "server", join.StagingDir, join.ReplacedDir, join.IdentityDir, discovery.File, config.StartFile, config.OverlayFile, upgrade.Dir, backup.StagingDir, backup.ReplacedDir,
 		config.BundleDir, config.BundleDir + ".new", "start.sock", "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1",
 	}
 }

@@ -121,7 +121,9 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 	}
 	s.Servers = servers.New(servers.Config{
 		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: d.grow, Leader: plane.leader,
+		ChosenOverlay: d.cfg.ChosenOverlay(),
 	})
+	s.Membership.SetChosenOverlay(d.cfg.ChosenOverlay())
 	s.metrics.MustRegister(s.Servers.Collector(), s.Nodes.Collector())
 	s.expiry, s.logs = newExpiryLoop(d.cfg, s.Server, d.log, s.metrics), newClusterLogs(s)
 	if s.backups, err = s.newBackups(ctx); err != nil {

@@ -117,7 +117,7 @@ func clusterParts() []part {
 				"TestTermsLeakNothing", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner", "TestLeaderWithAClosedPort",
 				"TestBackupsOfThreeServers", "TestWokenLeaderDropsAbandonedWrites", "TestLostQuorum", "TestDroppedServersFormNoCluster",
 				"TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows", "TestNoRequestFailsInAHandover", "TestRemovedServer",
-				"TestRestoreBesideTheOldLeader", "TestPublicCertificate", "TestServerRepair", "TestLaunchWithoutHost1",
+				"TestRestoreBesideTheOldLeader", "TestPublicCertificate", "TestServerRepair", "TestLaunchWithoutHost1", "TestNewClusterChoosesOverlayRange",
 			},
 		},
 	}

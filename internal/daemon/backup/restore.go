@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
@@ -144,7 +145,7 @@ func (r *Restored) placeData(staged, dataDir, aside string) error {
 			names = append(names, f.Name())
 		}
 	}
-	for _, name := range names {
+	for _, name := range append(slices.Clip(names), config.OverlayFile) { // a backup without that file has the default range
 		if _, err := os.Lstat(filepath.Join(dataDir, name)); err != nil {
 			continue
 		}

@@ -120,7 +120,7 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 		return err
 	}
 	// Webhooks come before the history, so that their cursors are not ahead of it.
-	paths := []string{masterKey, "server/webhooks", "server/node-id", "server/installed-members.json", "admin.key", "tls", discovery.File, config.StartFile}
+	paths := []string{masterKey, "server/webhooks", "server/node-id", "server/installed-members.json", "admin.key", "tls", discovery.File, config.StartFile, config.OverlayFile}
 	if err := errors.Join(snap.addData(paths...), snap.addHost(s.HostFiles), s.addHistory(ctx, snap)); err != nil || !images {
 		return err
 	}

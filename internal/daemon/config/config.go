@@ -137,7 +137,7 @@ type Config struct {
 
 	NetworkRange  string   `name:"network-range" group:"Network" help:"private IPv4 range (/12 to /24) for sandbox addresses; each sandbox uses two"`
 	NetworkDeny   []string `name:"network-deny" help:"IPv4 ranges blocked for all sandboxes, in addition to loopback, link-local and cloud metadata addresses; empty allows access to the host's private networks; the resolvers are always reachable"`
-	OverlayRange  string   `name:"overlay-range" help:"cluster-wide private IPv4 range (/8 to /20) for the addresses of sandboxes in networks; only the server's value applies"`
+	OverlayRange  string   `name:"overlay-range" help:"cluster-wide private IPv4 range (/8 to /20) for the addresses of sandboxes in networks; only the server's value applies; a new cluster replaces the default if its first host uses those addresses"`
 	OverlayAddr   string   `name:"overlay-addr" help:"UDP :PORT on which this node receives WireGuard traffic for sandboxes in networks; opened when the first such sandbox starts"`
 	OverlayPlain  bool     `name:"overlay-plain" help:"use unencrypted VXLAN instead of WireGuard between nodes; faster, but only for a trusted network; only the server's value applies"`
 	MemberAddr    string   `name:"member-addr" help:":PORT (UDP and TCP) for gossip between hosts that share a launch token; opened only on hosts started with cloister launch"`
@@ -183,6 +183,8 @@ type Config struct {
 	// file is the settings file, if any. secretFiles are the files that secrets were read from.
 	file        string
 	secretFiles []string
+	// overlaySet means that the operator has set OverlayRange.
+	overlaySet bool
 }
 
 // The values of Storage.

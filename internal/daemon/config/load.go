@@ -30,6 +30,7 @@ func Load(flags *pflag.FlagSet, environ []string) (*Config, error) {
 	c := Default()
 	set := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	c.register(set)
+	c.OverlayRange = "" // to detect whether it is set
 	env := envMap(environ)
 	file := env["CLOISTER_CONFIG"]
 	if f := flags.Lookup("config"); f != nil && f.Changed {
@@ -60,6 +61,8 @@ func Load(flags *pflag.FlagSet, environ []string) (*Config, error) {
 	if rank := ranks(flags, env); rank("backup-passphrase") <= rank("backup-passphrase-file") {
 		c.passphraseFile = set.Lookup("backup-passphrase-file").Value.String()
 	}
+	c.overlaySet = c.OverlayRange != ""
+	c.LoadOverlay()
 	c.derive()
 	if err := c.validate(); err != nil {
 		return nil, err

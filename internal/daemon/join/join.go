@@ -365,6 +365,9 @@ func (j *join) send(ctx context.Context, version string) error {
 	if err != nil {
 		return fmt.Errorf("join through %s: %w", j.server, joinError(err))
 	}
+	if err := config.StoreOverlay(j.dataDir, resp.GetChosenOverlay()); err != nil {
+		return err
+	}
 	grant := auth.Grant{CertPEM: resp.GetCertificate(), AuthorityPEM: resp.GetAuthority(), Servers: resp.GetServers()}
 	if err := j.identity.Save(request, grant); err != nil {
 		return err

@@ -175,7 +175,7 @@ func (j *serverJoin) prepare(ctx context.Context, known types.NodeID, existing s
 	_, storePort, _ := net.SplitHostPort(j.cfg.StoreAddr) // validated when the settings were loaded
 	j.request = &clusterv1.JoinServerRequest{
 		Token: j.token.Text, Name: j.choices.Name, Version: version, NodeId: string(node), Number: j.number, Settings: j.cfg.SharedSettings(),
-		Address: address, StoreAddress: net.JoinHostPort(socket.Hostname(address), storePort),
+		Address: address, StoreAddress: net.JoinHostPort(socket.Hostname(address), storePort), AdoptsOverlay: j.cfg.AdoptsOverlay(),
 	}
 	return errors.Join(err, j.storeID(id))
 }
@@ -246,6 +246,9 @@ func (j *serverJoin) send(ctx context.Context) (resp *clusterv1.JoinServerRespon
 // startReplica starts the staged replica until it has received the store. If the cluster counts this server as started, an earlier attempt
 // has done that.
 func (j *serverJoin) startReplica(ctx context.Context, resp *clusterv1.JoinServerResponse) (store.PeerFile, error) {
+	if err := config.StoreOverlay(j.dataDir, cmp.Or(resp.GetChosenOverlay(), j.cfg.ChosenOverlay())); err != nil {
+		return store.PeerFile{}, err
+	}
 	dir := datadir.StoreDir(j.staged())
 	if resp.GetMember() {
 		if !store.HasStarted(dir) {

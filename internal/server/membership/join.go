@@ -187,7 +187,7 @@ func (ms *Manager) join(ctx context.Context, req *clusterv1.JoinRequest) (*clust
 	}
 	return &clusterv1.JoinResponse{
 		Certificate: chain, Authority: ms.admission.authority.CertPEM(), ClusterId: ms.admission.authority.ClusterID(),
-		Servers: ms.admission.gate.Servers(), ExpiresAt: timestamppb.New(cert.expires),
+		Servers: ms.admission.gate.Servers(), ExpiresAt: timestamppb.New(cert.expires), ChosenOverlay: ms.chosenOverlay,
 	}, nil
 }
 

@@ -23,10 +23,11 @@ type Config struct {
 
 // Manager manages the members of a cluster. It is safe for concurrent use.
 type Manager struct {
-	cluster   *cluster.Cluster
-	templates *templates.Manager
-	presence  *liveness.Tracker
-	admission *admission
+	cluster       *cluster.Cluster
+	templates     *templates.Manager
+	presence      *liveness.Tracker
+	admission     *admission
+	chosenOverlay string
 }
 
 // New returns a membership manager.
@@ -36,3 +37,6 @@ func New(cl *cluster.Cluster, cat *templates.Manager, there *liveness.Tracker, c
 
 // UseNodes sets the component that removes nodes. Call it before serving requests.
 func (ms *Manager) UseNodes(n nodeRemover) { ms.admission.nodes = n }
+
+// SetChosenOverlay sets the overlay-range that joining hosts use in place of the default. Call it before serving requests.
+func (ms *Manager) SetChosenOverlay(prefix string) { ms.chosenOverlay = prefix }

@@ -45,7 +45,7 @@ func (m *Manager) join(ctx context.Context, req *clusterv1.JoinServerRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	resp := &clusterv1.JoinServerResponse{StoreAddress: m.cfg.Self().StoreAddress}
+	resp := &clusterv1.JoinServerResponse{StoreAddress: m.cfg.Self().StoreAddress, ChosenOverlay: m.cfg.ChosenOverlay}
 	if resp.ClusterId, err = m.cfg.Store.ClusterID(ctx); err != nil {
 		return nil, err
 	}
@@ -81,6 +81,9 @@ func (m *Manager) readJoin(req *clusterv1.JoinServerRequest) (s types.Server, as
 	s = types.Server{
 		ID: req.GetId(), Name: req.GetName(), Version: req.GetVersion(), Address: req.GetAddress(), StoreAddress: req.GetStoreAddress(),
 		Node: types.NodeID(req.GetNodeId()), LaunchID: req.GetNumber(), Settings: req.GetSettings(), JoinedAt: time.Now().UTC(),
+	}
+	if req.GetAdoptsOverlay() && m.cfg.ChosenOverlay != "" && s.Settings != nil {
+		s.Settings["overlay-range"] = m.cfg.ChosenOverlay
 	}
 	ask.Member = store.Member{Role: types.RoleServer, ID: s.ID, Name: s.Name, KeyFingerprint: s.StoreAddress}
 	if ask.TokenID, ask.TokenHash, err = m.cfg.ReadToken(req.GetToken()); err != nil {

@@ -33,6 +33,8 @@ type Config struct {
 	ReadToken func(text string) (id, hash string, err error)
 	// Grow makes a single server restart as the first of several. It is nil on a leader.
 	Grow func(ctx context.Context, joiner types.Server) error
+	// ChosenOverlay is the overlay-range that the cluster chose in place of the default, or "".
+	ChosenOverlay string
 	// Leader is nil on a single server.
 	Leader *Leader
 }

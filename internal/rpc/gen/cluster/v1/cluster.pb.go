@@ -187,7 +187,9 @@ type JoinServerRequest struct {
 	// The host's launch number; 0 if it was not launched.
 	Number uint32 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
 	// The host's values of the settings that all servers must share.
-	Settings      map[string]string `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Settings map[string]string `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The host does not set overlay-range, and accepts chosen_overlay.
+	AdoptsOverlay bool `protobuf:"varint,10,opt,name=adopts_overlay,json=adoptsOverlay,proto3" json:"adopts_overlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,9 +287,16 @@ func (x *JoinServerRequest) GetSettings() map[string]string {
 	return nil
 }
 
+func (x *JoinServerRequest) GetAdoptsOverlay() bool {
+	if x != nil {
+		return x.AdoptsOverlay
+	}
+	return false
+}
+
 type JoinServerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The host is a server of the cluster already. All other fields except cluster_id are then empty.
+	// The host is a server of the cluster already. All other fields except cluster_id and chosen_overlay are then empty.
 	Member    bool   `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The secrets that every server has, by their path in the data directory.
@@ -297,7 +306,9 @@ type JoinServerResponse struct {
 	// HOST:PORT of the leader's store port.
 	StoreAddress string `protobuf:"bytes,5,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
 	// Another server has the ID, as after a recovery. The host must repeat the request with a new ID.
-	IdTaken       bool `protobuf:"varint,6,opt,name=id_taken,json=idTaken,proto3" json:"id_taken,omitempty"`
+	IdTaken bool `protobuf:"varint,6,opt,name=id_taken,json=idTaken,proto3" json:"id_taken,omitempty"`
+	// The overlay-range that the cluster chose in place of the default, if any.
+	ChosenOverlay string `protobuf:"bytes,7,opt,name=chosen_overlay,json=chosenOverlay,proto3" json:"chosen_overlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -372,6 +383,13 @@ func (x *JoinServerResponse) GetIdTaken() bool {
 		return x.IdTaken
 	}
 	return false
+}
+
+func (x *JoinServerResponse) GetChosenOverlay() string {
+	if x != nil {
+		return x.ChosenOverlay
+	}
+	return ""
 }
 
 type InviteRequest struct {
@@ -717,8 +735,10 @@ type JoinResponse struct {
 	Authority []byte `protobuf:"bytes,2,opt,name=authority,proto3" json:"authority,omitempty"`
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// HOST:PORT of every server, including the responding one.
-	Servers       []string               `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
-	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	Servers   []string               `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
+	ExpiresAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	// The overlay-range that the cluster chose in place of the default, if any.
+	ChosenOverlay string `protobuf:"bytes,6,opt,name=chosen_overlay,json=chosenOverlay,proto3" json:"chosen_overlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -786,6 +806,13 @@ func (x *JoinResponse) GetExpiresAt() *timestamppb.Timestamp {
 		return x.ExpiresAt
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetChosenOverlay() string {
+	if x != nil {
+		return x.ChosenOverlay
+	}
+	return ""
 }
 
 type ReadmitRequest struct {
@@ -1330,7 +1357,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12/\n" +
 	"\x13certificate_request\x18\x05 \x01(\fR\x12certificateRequest\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12\x16\n" +
-	"\x06number\x18\a \x01(\rR\x06number\"\xdd\x02\n" +
+	"\x06number\x18\a \x01(\rR\x06number\"\x84\x03\n" +
 	"\x11JoinServerRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -1340,10 +1367,12 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\rstore_address\x18\x06 \x01(\tR\fstoreAddress\x12\x17\n" +
 	"\anode_id\x18\a \x01(\tR\x06nodeId\x12\x16\n" +
 	"\x06number\x18\b \x01(\rR\x06number\x12G\n" +
-	"\bsettings\x18\t \x03(\v2+.cluster.v1.JoinServerRequest.SettingsEntryR\bsettings\x1a;\n" +
+	"\bsettings\x18\t \x03(\v2+.cluster.v1.JoinServerRequest.SettingsEntryR\bsettings\x12%\n" +
+	"\x0eadopts_overlay\x18\n" +
+	" \x01(\bR\radoptsOverlay\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\x02\n" +
 	"\x12JoinServerResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12\x1d\n" +
 	"\n" +
@@ -1351,7 +1380,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05files\x18\x03 \x03(\v2).cluster.v1.JoinServerResponse.FilesEntryR\x05files\x12\x18\n" +
 	"\amembers\x18\x04 \x01(\tR\amembers\x12#\n" +
 	"\rstore_address\x18\x05 \x01(\tR\fstoreAddress\x12\x19\n" +
-	"\bid_taken\x18\x06 \x01(\bR\aidTaken\x1a8\n" +
+	"\bid_taken\x18\x06 \x01(\bR\aidTaken\x12%\n" +
+	"\x0echosen_overlay\x18\a \x01(\tR\rchosenOverlay\x1a8\n" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1381,7 +1411,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"launchedAt\x12\x18\n" +
 	"\acreates\x18\t \x01(\bR\acreates\"7\n" +
 	"\aNotices\x12,\n" +
-	"\anotices\x18\x01 \x03(\v2\x12.cluster.v1.NoticeR\anotices\"\xc2\x01\n" +
+	"\anotices\x18\x01 \x03(\v2\x12.cluster.v1.NoticeR\anotices\"\xe9\x01\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x1c\n" +
 	"\tauthority\x18\x02 \x01(\fR\tauthority\x12\x1d\n" +
@@ -1389,7 +1419,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x18\n" +
 	"\aservers\x18\x04 \x03(\tR\aservers\x129\n" +
 	"\n" +
-	"expires_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\"c\n" +
+	"expires_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12%\n" +
+	"\x0echosen_overlay\x18\x06 \x01(\tR\rchosenOverlay\"c\n" +
 	"\x0eReadmitRequest\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12/\n" +
 	"\x13certificate_request\x18\x02 \x01(\fR\x12certificateRequest\"\xa6\x01\n" +
