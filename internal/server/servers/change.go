@@ -75,6 +75,9 @@ func (m *Manager) remove(ctx context.Context, all []Status, gone *Status, force 
 	// The request may have come through that server, which exits as soon as etcd has removed it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healthWait+time.Minute)
 	defer cancel()
+	if err := m.revokeTokens(ctx, gone.ID); err != nil {
+		return fmt.Errorf("revoke the token of server %s: %w", gone.Name, err)
+	}
 	err := m.cfg.Store.RemoveServer(ctx, gone.Server)
 	for end := time.Now().Add(healthWait); errors.Is(err, errdefs.ErrUnavailable) && time.Now().Before(end) && retry.Wait(ctx, heartbeatInterval); {
 		err = m.cfg.Store.RemoveServer(ctx, gone.Server)

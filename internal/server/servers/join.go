@@ -130,6 +130,9 @@ func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admi
 	if slices.ContainsFunc(m.cfg.Store.RaftMembers(), func(r store.RaftMember) bool { return !r.Started }) {
 		return joiner, errdefs.Unavailablef("another server is joining")
 	}
+	if err := m.storeAncestors(ctx, joiner.ID, &token); err != nil {
+		return joiner, err
+	}
 	if joiner, err = m.cfg.Store.AddServer(ctx, joiner, ask, joiner.JoinedAt); err != nil {
 		return joiner, err
 	}

@@ -23,6 +23,7 @@ type Manager struct {
 	cluster *cluster.Cluster
 	records Records
 	hosts   hosts
+	servers servers
 	sources []AccessSource
 	// newKeys is held while keys are counted and a new one is stored, so that concurrent requests cannot exceed the limit.
 	newKeys sync.Mutex

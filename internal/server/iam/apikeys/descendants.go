@@ -20,12 +20,39 @@ type Descendants struct {
 	Access  []types.Issued
 }
 
+// servers lists and removes the servers, which have no member records.
+type servers interface {
+	ListMembers(ctx context.Context) ([]membership.ClusterMember, error)
+	Remove(ctx context.Context, idOrName string, force bool) error
+}
+
+// UseServers includes servers among the descendants of keys. Call it before serving requests.
+func (km *Manager) UseServers(s servers) { km.servers = s }
+
+func (km *Manager) listHosts(ctx context.Context) ([]membership.ClusterMember, error) {
+	members, err := km.hosts.ListMembers(ctx)
+	if err != nil || km.servers == nil {
+		return members, err
+	}
+	more, err := km.servers.ListMembers(ctx)
+	return append(members, more...), err
+}
+
+func (km *Manager) evict(ctx context.Context, m membership.ClusterMember) error {
+	if m.Role == types.RoleServer {
+		return km.servers.Remove(ctx, m.ID, true)
+	}
+	return km.hosts.Evict(ctx, m)
+}
+
 // empty reports whether the key has no descendants.
 func (d Descendants) empty() bool { return len(d.Keys)+len(d.Tokens)+len(d.Members)+len(d.Access) == 0 }
 
-// withValidTokens returns d without the join tokens that are no longer valid.
+// withValidTokens returns d without the join tokens that are no longer valid. A server can repeat its join with a used one.
 func (d Descendants) withValidTokens() Descendants {
-	d.Tokens = slices.DeleteFunc(slices.Clone(d.Tokens), func(t membership.Token) bool { return t.State != membership.TokenValid })
+	d.Tokens = slices.DeleteFunc(slices.Clone(d.Tokens), func(t membership.Token) bool {
+		return t.State != membership.TokenValid && (t.Role != types.RoleServer || t.State != "used")
+	})
 	return d
 }
 
@@ -66,7 +93,7 @@ func (km *Manager) descendants(ctx context.Context, id string) (Descendants, err
 	if err != nil {
 		return Descendants{}, err
 	}
-	members, err := km.hosts.ListMembers(ctx)
+	members, err := km.listHosts(ctx)
 	if err != nil {
 		return Descendants{}, err
 	}
@@ -156,7 +183,7 @@ func (km *Manager) revokeAll(ctx context.Context, d Descendants, ended *Descenda
 		ended.Access = append(ended.Access, one)
 	}
 	for _, m := range d.Members {
-		if err := km.hosts.Evict(ctx, m); err != nil {
+		if err := km.evict(ctx, m); err != nil {
 			errs = append(errs, fmt.Errorf("remove %s %s from the cluster: %w", m.Role, m.Name, err))
 			continue
 		}
