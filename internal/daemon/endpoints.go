@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
@@ -172,6 +173,7 @@ func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
 	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
 	if s != nil {
 		upgrades{d}.relay(s).Handle(mux)
+		join.HandleApproval(mux, s.Servers, s.files.audit.Add)
 	}
 }
 

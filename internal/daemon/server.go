@@ -121,7 +121,7 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 	}
 	s.Servers = servers.New(servers.Config{
 		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: d.grow, Leader: plane.leader,
-		ChosenOverlay: d.cfg.ChosenOverlay(),
+		ChosenOverlay: d.cfg.ChosenOverlay(), NeedsApproval: d.cfg.ApproveServers,
 	})
 	s.Membership.SetChosenOverlay(d.cfg.ChosenOverlay())
 	s.APIKeys.UseServers(s.Servers)

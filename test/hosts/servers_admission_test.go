@@ -2,6 +2,10 @@ package hosts_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"sync"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
@@ -28,5 +32,40 @@ func TestServerDescendsFromKey(t *testing.T) {
 				t.Errorf("a token is %s after %q", one.State, removal)
 			}
 		}
+	}
+}
+
+func TestServerWaitsForApproval(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{Flags: []string{"--approve-servers"}})
+	m, token := c.Lab.Machine("second"), c.Token("server").Text
+	log := filepath.Join(m.Dir, "join.log")
+	var joining sync.WaitGroup
+	t.Cleanup(joining.Wait)
+	joining.Go(func() {
+		m.Run(t.Context(), "sh", "-c", `exec "$@" >"$0" 2>&1`, log, harness.Binary(t), "join", c.Server.Addr.String(), "--role", "server", "--token", token,
+			"--no-start", "--approve-servers", "--data-dir", m.DataDir(), "--node-name", m.Name)
+	})
+	var printed []string
+	c.Wait("the code", func(context.Context) bool {
+		text, _ := os.ReadFile(log)
+		printed = regexp.MustCompile(`server approve (\w+)`).FindStringSubmatch(string(text))
+		return printed != nil
+	})
+	out, code := c.Server.Run(t.Context(), "curl", "-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-H", "X-API-Key: "+c.AdminKey(),
+		"-d", `"`+printed[1]+`"`, "http://127.0.0.1:3000/daemon/approve-server")
+	hasAll(t, out, code, 0, "404")
+	if out, code = try(t, c.Server, "server", "approve", m.Name); code == 0 {
+		t.Errorf("approved without the code: %s", out)
+	}
+	out, code = try(t, c.Server, "server", "ls")
+	hasAll(t, out, code, 0, "host second", "waits to become a server")
+	if keys, _ := filepath.Glob(filepath.Join(m.DataDir(), "*", "server", "store", "master.key")); len(keys) > 0 || len(serverNames(t, c)) != 1 {
+		t.Fatalf("the host was admitted without approval, and has %q", keys)
+	}
+
+	mustRun(t, c.Server, "server", "approve", printed[1])
+	joining.Wait()
+	if names := serverNames(t, c); len(names) != 2 {
+		t.Errorf("servers after the approval: %q", names)
 	}
 }

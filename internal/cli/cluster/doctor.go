@@ -44,7 +44,7 @@ func (cc clusterCommands) doctorCommand() *cobra.Command {
 			return err
 		}
 		findings := slices.Concat(daemon.Preflight(c.Context(), cfg), certificateFindings(c.Context(), cfg.DataDir), addressFindings(c.Context(), cfg.DataDir),
-			serverFindings(c.Context(), cfg.DataDir), backupFindings(c.Context(), cfg.DataDir))
+			serverFindings(c.Context(), cfg.DataDir), approvalFindings(cfg), backupFindings(c.Context(), cfg.DataDir))
 		if ignored := (config.Host{}).IgnoredVariables(); len(ignored) > 0 && at.Unit == config.MainUnit {
 			findings = append(findings, preflight.Finding{
 				Check: "variables", Level: preflight.LevelWarn, Detail: strings.Join(ignored, "; "), Remedy: "correct " + config.VariablesFile,
@@ -115,6 +115,21 @@ func serverFindings(ctx context.Context, dataDir string) []preflight.Finding {
 		out[0].Level = preflight.LevelWarn
 	}
 	return out
+}
+
+// approvalFindings recommends approve-servers on a server. It warns if the cluster has several.
+func approvalFindings(cfg *config.Config) []preflight.Finding {
+	if cfg.ApproveServers || !datadir.IsServer(cfg.DataDir) {
+		return nil
+	}
+	f := preflight.Finding{
+		Check: "new servers", Level: preflight.LevelOK, Detail: "an admin key or a launch token can add a server, which receives all secrets",
+		Remedy: "set approve-servers: true on all servers",
+	}
+	if store.IsReplicated(datadir.StoreDir(cfg.DataDir)) {
+		f.Level = preflight.LevelWarn
+	}
+	return []preflight.Finding{f}
 }
 
 // certificateFindings returns findings about overdue certificates, from the local daemon. It returns nil if no daemon is running.

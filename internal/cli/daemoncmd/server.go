@@ -22,7 +22,7 @@ func (dc commands) serverCommand() *cobra.Command {
 			"  cloister server ls",
 		Args: command.Exactly(0, "no arguments"),
 	}
-	c.AddCommand(dc.serverList(), dc.serverRemove(), dc.serverStepDown(), dc.serverRecover())
+	c.AddCommand(dc.serverList(), dc.serverApprove(), dc.serverRemove(), dc.serverStepDown(), dc.serverRecover())
 	return dc.starts(c, &startFlags{}, func(cfg *config.Config) (daemon.Roles, error) {
 		return daemon.Roles{Server: true, Proxy: cfg.ProxyAddr != ""}, nil
 	})

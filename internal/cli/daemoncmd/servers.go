@@ -70,6 +70,26 @@ func serverNames(ctx context.Context, cn *clientconn.Conn) (names []string, err 
 	return names, err
 }
 
+func (dc commands) serverApprove() *cobra.Command {
+	return &cobra.Command{
+		Use:   "approve CODE",
+		Short: "Admit a new server that waits for approval",
+		Long: "Admit a new server, which then receives all secrets of the cluster. Run it as root on a server.\n\n" +
+			"With the setting approve-servers, a joining server prints a code and waits for this command.",
+		Example: "  sudo cloister server approve 5f0c2a9e71b4d8c3a6e2",
+		Args:    command.Exactly(1, "the code that the joining server prints"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if dc.Target.Flagged("api-url") || dc.Target.Flagged("api-key") {
+				return &command.UsageError{Err: errors.New("an approval does not accept an API URL or key: run it as root on a server")}
+			}
+			if err := join.ApproveServer(c.Context(), dc.Target.DataDir, args[0]); err != nil {
+				return err
+			}
+			return dc.Print(map[string]string{"approved": args[0]}, func(w io.Writer) { command.Row(w, "approved; the host now joins as a server") })
+		},
+	}
+}
+
 func (dc commands) serverRemove() *cobra.Command {
 	var force bool
 	c := &cobra.Command{

@@ -142,11 +142,11 @@ func (c *Config) validateBucket() error {
 }
 
 // SharedSettings returns the settings that must be the same on all servers of a cluster, by name. With other values, a new leader would
-// reassign addresses, change the hostnames of sandboxes, lose the checkpoints in the bucket, or lock users out.
+// reassign addresses, change the hostnames of sandboxes, lose the checkpoints in the bucket, lock users out, or admit servers.
 func (c *Config) SharedSettings() map[string]string {
 	return map[string]string{
 		"overlay-range": c.Overlay().String(), "domain": c.Domain, "s3-bucket": c.S3Bucket, "s3-prefix": c.S3Prefix, "oidc-issuer": c.OIDCIssuer,
-		"auth-callback-url": digest(c.AuthCallbackURL),
+		"auth-callback-url": digest(c.AuthCallbackURL), "approve-servers": strconv.FormatBool(c.ApproveServers),
 	}
 }
 

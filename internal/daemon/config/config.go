@@ -63,6 +63,7 @@ type Config struct {
 	NodeAddr          string        `name:"node-addr" help:"listen address (mutual TLS) of a joined node for proxies and other nodes; if empty, the server relays the node's traffic"`
 	NodeAddress       string        `name:"node-address" help:"HOST or HOST:PORT at which other hosts reach node-addr; default: this host's address on the route to the server"`
 	NodeLabels        []string      `name:"node-labels" help:"labels of this node, as KEY=VALUE"`
+	ApproveServers    bool          `name:"approve-servers" help:"make each new server wait until root on a server runs cloister server approve; set it on all servers"`
 	CertificateLife   time.Duration `name:"certificate-life" help:"lifetime of a member certificate; members renew it after half to two thirds of this time"`
 	CertificateGrace  time.Duration `name:"certificate-grace" help:"how long after its certificate expires an offline member can reconnect without a new join token"`
 	SnapshotReplicas  int           `name:"snapshot-replicas" help:"number of nodes that store each paused sandbox's checkpoint, if the cluster has that many; 1 stores it only on the sandbox's own node"`

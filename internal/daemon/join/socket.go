@@ -109,6 +109,9 @@ func callDaemon(ctx context.Context, dataDir, path string, body any) error {
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxSocketMessage)).Decode(&a); err != nil {
 		return fmt.Errorf("read the daemon's response: %w", err)
 	}
+	if resp.StatusCode != http.StatusOK && a.Text == "" { // as from a server without a leader
+		return errdefs.Unavailablef("the local daemon responded with %s: see `cloister status`", resp.Status)
+	}
 	return a.err()
 }
 

@@ -48,6 +48,7 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	d := &downgrade{api: api.WithProject(types.AllProjects), losses: []Loss{}}
 	d.minor, _ = strconv.Atoi(m[1]) // one digit
 	d.add(4, cfg.ChosenOverlay() != "", Loss{Kind: "setting", Name: "overlay-range", Effect: "returns to the default, unless you set it to " + cfg.OverlayRange})
+	d.add(4, cfg.ApproveServers, Loss{Kind: "setting", Name: "approve-servers", Effect: "is unknown, so new servers need no approval"})
 	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes} {
 		if err := check(ctx); err != nil {
 			return nil, fmt.Errorf("check the downgrade: %w", err)

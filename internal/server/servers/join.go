@@ -66,6 +66,12 @@ func (m *Manager) join(ctx context.Context, req *clusterv1.JoinServerRequest) (*
 	if resp.Member = unknown == nil && m.hasStarted(known.RaftID); resp.GetMember() {
 		return resp, nil
 	}
+	if differs := differences(joiner.Settings, m.cfg.Self().Settings); len(differs) > 0 {
+		return nil, errdefs.Invalidf("all servers must have the same settings, but on this host %s", strings.Join(differs, ", and "))
+	}
+	if err := m.checkApproved(ctx, &joiner, &token); err != nil {
+		return nil, err
+	}
 	if unknown != nil {
 		if known.Server, err = m.admit(ctx, joiner, ask, token, all.Servers); err != nil {
 			return nil, err
@@ -107,9 +113,6 @@ func (m *Manager) hasStarted(raftID uint64) bool {
 
 // admit adds a server whose token is valid. It returns ErrInvalid if that host is not configured to be one. It requires admitting.
 func (m *Manager) admit(ctx context.Context, joiner types.Server, ask store.Admission, token store.Token, all []Status) (types.Server, error) {
-	if differs := differences(joiner.Settings, m.cfg.Self().Settings); len(differs) > 0 {
-		return joiner, errdefs.Invalidf("all servers must have the same settings, but on this host %s", strings.Join(differs, ", and "))
-	}
 	if err := ProbeStorePort(ctx, joiner.StoreAddress); err != nil {
 		return joiner, errdefs.Invalidf("server %s cannot reach this host's store port: %v", m.cfg.Self().Name, err)
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Grow func(ctx context.Context, joiner types.Server) error
 	// ChosenOverlay is the overlay-range that the cluster chose in place of the default, or "".
 	ChosenOverlay string
+	// NeedsApproval makes each new server wait for Approve.
+	NeedsApproval bool
 	// Leader is nil on a single server.
 	Leader *Leader
 }
@@ -62,13 +64,15 @@ type Manager struct {
 	changed chan struct{}
 	// probeFailures counts the consecutive failed probes of each standby whose heartbeats arrive.
 	probeFailures map[string]int
+	// applicants are the hosts that wait for approval, by the ID of their token.
+	applicants map[string]applicant
 	// inherited is closed once the index is complete enough to be sent to the standbys.
 	inherited chan struct{}
 }
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, reports: make(map[string]report), changed: make(chan struct{}), inherited: make(chan struct{})}
+	return &Manager{cfg: cfg, applicants: make(map[string]applicant), reports: make(map[string]report), changed: make(chan struct{}), inherited: make(chan struct{})}
 }
 
 // Role is a server's part in the consensus.
@@ -127,6 +131,9 @@ type Overview struct {
 // List returns the servers. Errors: ErrUnsupported on a node.
 func (m *Manager) List(ctx context.Context) (Overview, error) {
 	all, err := m.list(ctx)
+	if err == nil {
+		all.Warnings = append(all.Warnings, m.approvalWarnings()...)
+	}
 	if err == nil && m.cfg.Leader != nil {
 		all.Warnings = append(all.Warnings, m.outdatedNodes()...)
 	}
