@@ -52,6 +52,8 @@ type Options struct {
 	Version string
 	// Roles selects the roles to run.
 	Roles Roles
+	// InPod means that the Helm chart runs this server.
+	InPod bool
 	// LogTo receives the log.
 	LogTo io.Writer
 	// Notify receives startup progress, from one goroutine at a time. It may be nil.
@@ -95,6 +97,7 @@ func (r Roles) Check(cfg *config.Config) error {
 type daemon struct {
 	cfg       *config.Config
 	roles     Roles
+	inPod     bool
 	version   string
 	log       *slog.Logger
 	ownLog    daemonlog.Source
@@ -192,7 +195,7 @@ func newDaemon(cfg *config.Config, opt Options) (*daemon, error) {
 	if opt.Notify == nil {
 		opt.Notify = func(Event) {}
 	}
-	d := &daemon{cfg: withReachableURLs(cfg), roles: opt.Roles, version: opt.Version, log: log, ownLog: ownLog, reload: opt.Reload, startedAt: time.Now(), metrics: telemetry.NewRegistry()}
+	d := &daemon{cfg: withReachableURLs(cfg), roles: opt.Roles, inPod: opt.InPod, version: opt.Version, log: log, ownLog: ownLog, reload: opt.Reload, startedAt: time.Now(), metrics: telemetry.NewRegistry()}
 	d.systemd = systemdNotifier{log}
 	d.notify = func(e Event) { d.systemd.progress(e); opt.Notify(e) }
 	d.binaries = guestBinaries{dir: d.path("node", "bin"), notify: d.notify}

@@ -124,6 +124,7 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 		ChosenOverlay: d.cfg.ChosenOverlay(), NeedsApproval: d.cfg.ApproveServers,
 	})
 	s.Membership.SetChosenOverlay(d.cfg.ChosenOverlay())
+	s.Membership.SetKubernetes(d.inPod)
 	s.APIKeys.UseServers(s.Servers)
 	s.metrics.MustRegister(s.Servers.Collector(), s.Nodes.Collector())
 	s.expiry, s.logs = newExpiryLoop(d.cfg, s.Server, d.log, s.metrics), newClusterLogs(s)

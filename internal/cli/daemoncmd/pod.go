@@ -109,6 +109,6 @@ func (p *pod) runServer(c *cobra.Command, s *settings, o join.Options) (err erro
 	ctx, stop := context.WithCancel(c.Context())
 	defer stop()
 	running.Go(func() { controller.Run(ctx) })
-	s.quiet = true
+	s.inPod = true
 	return p.startForeground(c, s, joinedRoles(o.Role, s.Config), 0)
 }

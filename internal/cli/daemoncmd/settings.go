@@ -27,8 +27,8 @@ type settings struct {
 	last, given, start config.Start
 	// keepLast leaves the stored start unchanged.
 	keepLast bool
-	// quiet omits the banner, whose credentials must not reach a pod's log.
-	quiet bool
+	// inPod marks a server of the Helm chart. It omits the banner, whose credentials must not reach a pod's log.
+	inPod bool
 }
 
 func (s *settings) unit() systemd.Unit { return systemd.Unit(s.at.Unit).UnlessOwn() }

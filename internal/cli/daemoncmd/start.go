@@ -112,13 +112,13 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 	}
 	dc.resumeUpgrade(s.DataDir)
 	err := daemon.Run(c.Context(), s.Config, daemon.Options{
-		Roles: r, Version: dc.Version, LogTo: dc.Err, Notify: func(e daemon.Event) {
+		Roles: r, InPod: s.inPod, Version: dc.Version, LogTo: dc.Err, Notify: func(e daemon.Event) {
 			if e.Ready != nil {
 				if err := s.saveStart(); err != nil {
 					e.Message = err.Error()
 				}
 			}
-			if s.quiet {
+			if s.inPod {
 				e.Ready = nil
 			}
 			notify(e)

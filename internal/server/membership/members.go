@@ -28,6 +28,7 @@ type Manager struct {
 	presence      *liveness.Tracker
 	admission     *admission
 	chosenOverlay string
+	inKubernetes  bool
 }
 
 // New returns a membership manager.

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -187,4 +188,22 @@ func tokenFrom(t store.Token, now time.Time) Token {
 		out.UsedBy = append(out.UsedBy, TokenUse{Member: u.Member, Name: u.Name, At: u.At})
 	}
 	return out
+}
+
+// SetKubernetes specifies whether the Helm chart runs this server. Call it before serving requests.
+func (ms *Manager) SetKubernetes(is bool) { ms.inKubernetes = is }
+
+// RevokePodTokens revokes the join tokens that the chart's node pods share. A pod has the one that was current at its start, which need not
+// be the one that it joined with. The chart's controller then creates another.
+func (ms *Manager) RevokePodTokens(ctx context.Context) error {
+	if !ms.inKubernetes {
+		return nil
+	}
+	all, err := ms.ListTokens(ctx)
+	for _, t := range all {
+		if t.State == TokenValid && t.Role == types.RoleNode && t.Uses == 0 && t.Replace && len(t.Ancestors) == 0 {
+			err = errors.Join(err, ms.RevokeToken(ctx, t.ID))
+		}
+	}
+	return err
 }

@@ -62,3 +62,20 @@ func TestTokenRequests(t *testing.T) {
 		t.Errorf("%d token events, want 4", n)
 	}
 }
+
+func TestRemovalRevokesPodTokens(t *testing.T) {
+	for _, kubernetes := range []bool{false, true} {
+		c := newJoinCluster(t)
+		c.Membership.SetKubernetes(kubernetes)
+		shared := membership.TokenRequest{Uses: new(0), Replace: true}
+		first, renewed, ordinary := c.token(t, shared), c.token(t, shared), c.token(t, membership.TokenRequest{})
+		if err := errors.Join(c.join(t, newJoiningHost(t, "bbbbbb", "pod"), first), c.Nodes.RemoveNode(t.Context(), "pod", false)); err != nil {
+			t.Fatal(err)
+		}
+		for id, token := range map[string]string{"cccccc": first, "dddddd": renewed, "eeeeee": ordinary} {
+			if err := c.join(t, newJoiningHost(t, id, id), token); (err != nil) != (kubernetes && token != ordinary) {
+				t.Errorf("in Kubernetes %t: join of %s: %v", kubernetes, id, err)
+			}
+		}
+	}
+}

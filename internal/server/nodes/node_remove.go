@@ -27,6 +27,9 @@ func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) 
 	if err := ns.cluster.AwaitNode(ctx, n.ID); err != nil && !force {
 		return err
 	}
+	if err := ns.members.RevokePodTokens(ctx); err != nil { // first, so that the node cannot rejoin in between
+		return err
+	}
 	return ns.Evict(ctx, n, force, ns.cluster.Nodes.IsDown(n.ID))
 }
 
@@ -38,7 +41,7 @@ func (ns *Manager) removeUnregistered(ctx context.Context, idOrName string, unkn
 	}
 	for _, m := range all {
 		if m.Role == types.RoleNode && (m.ID == idOrName || m.Name == idOrName) {
-			return ns.members.Remove(ctx, m.Member)
+			return errors.Join(ns.members.RevokePodTokens(ctx), ns.members.Remove(ctx, m.Member))
 		}
 	}
 	return unknown
