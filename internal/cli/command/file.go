@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -75,10 +76,10 @@ func (a *App) Download(file string, open func(*clientconn.Conn) (io.ReadCloser, 
 	if err != nil {
 		return &UsageError{Err: err}
 	}
-	if err := errors.Join(a.downloadTo(f, open), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(a.downloadTo(f, open), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	if err := os.Rename(f.Name(), file); err != nil {
+	if err := durable.Move(f.Name(), file); err != nil {
 		return err
 	}
 	return a.Print(map[string]string{"file": file}, func(w io.Writer) { Row(w, file) })

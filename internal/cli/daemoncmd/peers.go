@@ -34,18 +34,20 @@ func LocalState(ctx context.Context, path string) (client.LocalHost, error) {
 
 // WithStopReason adds to an UnreachableError the recorded reason why the local daemon stopped.
 func WithStopReason(err error, dataDir string) error {
-	if away, ok := errors.AsType[*clientconn.UnreachableError](err); ok {
-		away.Why = discovery.WhyStopped(dataDir)
-		if cause := store.Damage(datadir.StoreDir(dataDir)); cause != "" {
-			away.Why = cause + ": " + store.RepairAdvice
-		}
-		if removed := daemon.CheckNotRemoved(dataDir); removed != nil {
-			away.Why = removed.Error()
-		}
-		if main := (config.Host{}).Main(); main.DataDir == dataDir {
-			if missing, ok := errors.AsType[*command.StateError](checkDataExists(main)); ok {
-				away.Why = missing.Error()
-			}
+	away, ok := errors.AsType[*clientconn.UnreachableError](err)
+	if !ok {
+		return err
+	}
+	away.Why = discovery.WhyStopped(dataDir)
+	if cause := store.Damage(datadir.StoreDir(dataDir)); cause != "" {
+		away.Why = cause + ": " + store.RepairAdvice
+	}
+	if removed := daemon.CheckNotRemoved(dataDir); removed != nil {
+		away.Why = removed.Error()
+	}
+	if main := (config.Host{}).Main(); main.DataDir == dataDir {
+		if missing, ok := errors.AsType[*command.StateError](checkDataExists(main)); ok {
+			away.Why = missing.Error()
 		}
 	}
 	return err

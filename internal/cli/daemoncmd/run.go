@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 func (dc commands) runCommand() *cobra.Command {
@@ -90,7 +91,7 @@ func (s *settings) recordRun() error {
 	if s.at.Unit != config.MainUnit || s.unit() != "" || os.Geteuid() != 0 { // only inside the unit
 		return nil
 	}
-	return errors.Join(os.MkdirAll(filepath.Dir(config.LastRunFile), 0o755), os.WriteFile(config.LastRunFile, []byte(s.DataDir+"\n"), 0o600)) //nolint:gosec // like /etc
+	return errors.Join(os.MkdirAll(filepath.Dir(config.LastRunFile), 0o755), durable.Write(config.LastRunFile, []byte(s.DataDir+"\n"), 0o600)) //nolint:gosec // like /etc
 }
 
 // forService adds the unit's own flags and variables to those of the last background start.

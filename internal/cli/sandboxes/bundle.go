@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/installer/bundle"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 func (tc templateCommands) bundleCommand() *cobra.Command {
@@ -151,7 +152,7 @@ func (tc templateCommands) writeBundle(dir, file, keyFile string, templates []st
 		_ = os.Remove(next) // delete the partial file
 		return err
 	}
-	if err := os.Rename(next, file); err != nil {
+	if err := durable.Move(next, file); err != nil {
 		return err
 	}
 	m, by, err := ReadBundle(file, "", "")

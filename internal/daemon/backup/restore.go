@@ -92,7 +92,7 @@ func (r *Restored) reuseImages(dataDir, staged string) error {
 		if _, needed := r.missing[f.Name()]; !needed {
 			continue
 		}
-		if err := errors.Join(os.MkdirAll(to, 0o700), os.Link(filepath.Join(from, f.Name()), filepath.Join(to, f.Name())), durable.SyncDir(to)); err != nil {
+		if err := errors.Join(os.MkdirAll(to, 0o700), durable.Link(filepath.Join(from, f.Name()), filepath.Join(to, f.Name()))); err != nil {
 			return fmt.Errorf("reuse a disk image: %w", err)
 		}
 		r.MissingImages = slices.DeleteFunc(r.MissingImages, func(name string) bool { return slices.Contains(r.missing[f.Name()], name) })

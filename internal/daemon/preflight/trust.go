@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // Trust records the trust stores to which a CA was added. It is saved next to the CA certificate, so that the changes can be undone.
@@ -88,13 +90,13 @@ func trustIn(ctx context.Context, stores []anchorStore, dir string, t Trust, cer
 	// Write the record first: an entry for a missing file does no harm.
 	text, err := json.Marshal(t)
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, trustFile), append(text, '\n'), 0o600)
+		err = durable.Write(filepath.Join(dir, trustFile), append(text, '\n'), 0o600)
 	}
 	if err != nil {
 		return t, fmt.Errorf("record the trust store locations: %w", err)
 	}
 	for _, a := range t.Anchors {
-		if err := os.WriteFile(a, cert, 0o644); err != nil { //nolint:gosec // for all to read
+		if err := durable.Write(a, cert, 0o644); err != nil {
 			return t, fmt.Errorf("add the CA to the system trust store: %w", err)
 		}
 	}

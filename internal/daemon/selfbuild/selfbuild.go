@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // The names of the binaries.
@@ -86,7 +87,7 @@ func build(ctx context.Context, from source, dir, name string) (string, error) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", remedy(fmt.Errorf("go build: %w: %s", err, strings.TrimSpace(string(out))))
 	}
-	if err := errors.Join(os.Chmod(made, 0o755), os.Rename(made, path)); err != nil { //nolint:gosec // an executable
+	if err := errors.Join(os.Chmod(made, 0o755), durable.Move(made, path)); err != nil { //nolint:gosec // an executable
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
 	return path, nil

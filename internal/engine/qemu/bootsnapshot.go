@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/qmp"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 const (
@@ -180,7 +181,7 @@ func skipPages(ctx context.Context, c *qmp.Client, skip bool) error {
 func (e *Engine) publishSnapshot(half, dir string) error {
 	e.snapshots.Lock()
 	defer e.snapshots.Unlock()
-	if err := errors.Join(os.RemoveAll(dir), os.Rename(half, dir)); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), durable.MoveTree(half, dir)); err != nil {
 		return fmt.Errorf("store boot snapshot: %w", err)
 	}
 	entries, err := os.ReadDir(filepath.Dir(dir))

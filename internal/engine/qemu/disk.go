@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
@@ -95,7 +96,7 @@ func (e *Engine) blank(ctx context.Context, bytes int64) (string, error) {
 		}
 		return "", fmt.Errorf("create an empty disk of %d bytes: %w: %.200s", bytes, err, out)
 	}
-	return path, os.Rename(half, path)
+	return path, durable.Move(half, path)
 }
 
 // allocated returns the disk space that a file uses.

@@ -21,6 +21,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // Manifest describes the content of a bundle.
@@ -72,7 +74,7 @@ func Key(file string) (ed25519.PrivateKey, error) {
 			err = os.MkdirAll(filepath.Dir(file), 0o700)
 		}
 		if err == nil {
-			err = os.WriteFile(file, key.Seed(), 0o600)
+			err = durable.Write(file, key.Seed(), 0o600)
 		}
 		return key, err
 	}

@@ -11,6 +11,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // Read verifies a bundle and returns its manifest and its signer. If signer is not empty, it rejects any other signer. If into is not
@@ -49,7 +51,7 @@ func Read(r io.Reader, signer, into string) (m Manifest, by string, err error) {
 	if err != nil {
 		return m, by, err
 	}
-	return m, by, errors.Join(os.RemoveAll(into), os.Rename(next, into))
+	return m, by, errors.Join(os.RemoveAll(into), durable.MoveTree(next, into))
 }
 
 // Sum is the hash of a manifest.

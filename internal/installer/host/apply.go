@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/installer"
 	"github.com/cloister-dev/cloister/internal/installer/smoke"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // runSteps runs steps in order.
@@ -112,11 +113,11 @@ func (w *worker) place(name string, from io.Reader, mode os.FileMode) error {
 		return err
 	}
 	_, err = io.Copy(f, from)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+	if err = errors.Join(err, f.Chmod(mode), f.Close()); err != nil {
 		_ = os.Remove(next) // discard the partial file
 		return err
 	}
-	return os.Rename(next, name)
+	return durable.Move(next, name)
 }
 
 func (w *worker) write(name, text string, mode os.FileMode) error {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // isForeignBinary reports whether a file exists and is not any version of Cloister.
@@ -42,7 +43,7 @@ func backUpForeign(name string) error {
 	if _, err := os.Lstat(backupPath(name)); err == nil {
 		return fmt.Errorf("%s is not a Cloister binary, and its backup name %s is taken: move one of them away", name, backupPath(name))
 	}
-	return os.Rename(name, backupPath(name))
+	return durable.Move(name, backupPath(name))
 }
 
 // leftovers returns what a removal has left: files in the data directory, and a binary that predates the installation.

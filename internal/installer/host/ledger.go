@@ -98,7 +98,7 @@ func (w *worker) recordFile(name string) error {
 	if err := os.MkdirAll(w.cfg.DataDir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(w.ledger(), text, 0o600)
+	return durable.Write(w.ledger(), text, 0o600)
 }
 
 // remove takes the host out of its cluster and deletes everything that the installer created, starting with a colocated proxy. It fails in

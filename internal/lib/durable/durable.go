@@ -3,6 +3,7 @@ package durable
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -28,7 +29,7 @@ func Replace(path string, mode os.FileMode, write func(*os.File) error) error {
 		err = errors.Join(f.Chmod(mode), f.Sync())
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = Move(f.Name(), path)
+		err = rename(f.Name(), path)
 	}
 	if err != nil {
 		_ = os.Remove(f.Name()) // already renamed if only the final sync failed
@@ -49,8 +50,64 @@ func Create(path string, data []byte, mode os.FileMode) error {
 	return errors.Join(err, f.Close())
 }
 
-// Move renames an already synced file or directory and syncs the destination's parent.
+// Move renames a file or directory and syncs the destination's parent. It first syncs a regular file. The files in a directory must be
+// synced already.
 func Move(from, to string) error {
+	if err := syncFile(from); err != nil {
+		return err
+	}
+	return rename(from, to)
+}
+
+// MoveTree is Move for a directory whose files may not be synced.
+func MoveTree(from, to string) error {
+	if err := SyncTree(from); err != nil {
+		return err
+	}
+	return rename(from, to)
+}
+
+// Link syncs a file and gives it a second name. Errors: fs.ErrExist if the name is taken.
+func Link(from, to string) error {
+	if err := syncFile(from); err != nil {
+		return err
+	}
+	if err := os.Link(from, to); err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(to))
+}
+
+// SyncTree syncs a file, or a directory with everything below it.
+func SyncTree(root string) error {
+	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() {
+			return SyncDir(path)
+		}
+		return syncFile(path)
+	})
+}
+
+// syncFile ignores everything but a regular file.
+func syncFile(path string) error {
+	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
+		return err
+	}
+	access := os.O_RDONLY
+	if runtime.GOOS == "windows" { // it syncs only a writable handle
+		access = os.O_WRONLY
+	}
+	f, err := os.OpenFile(path, access, 0) //nolint:gosec // callers name files of their own
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+func rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}

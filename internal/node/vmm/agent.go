@@ -75,5 +75,5 @@ func (m *instance) writeIdentity() (token string, err error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
-	return token, errors.Join(os.WriteFile(path, text, 0o400), os.Chown(path, jail.Nobody, jail.Nobody))
+	return token, errors.Join(durable.Write(path, text, 0o400), os.Chown(path, jail.Nobody, jail.Nobody))
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 const digestPrefix = "sha256:"
@@ -53,7 +54,7 @@ func (ms *Manager) PutImage(_ context.Context, digest string, from io.Reader) er
 	hash := sha256.New()
 	_, err = io.Copy(io.MultiWriter(f, hash), from)
 	if err == nil {
-		err = errors.Join(f.Chmod(0o444), f.Sync())
+		err = f.Chmod(0o444)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("store image %s: %w", digest, err)
@@ -61,7 +62,7 @@ func (ms *Manager) PutImage(_ context.Context, digest string, from io.Reader) er
 	if got := digestPrefix + hex.EncodeToString(hash.Sum(nil)); got != digest {
 		return errdefs.Invalidf("image %s was received with digest %s: it was corrupted in transit", digest, got)
 	}
-	return os.Rename(f.Name(), ms.imagePath(digest))
+	return durable.Move(f.Name(), ms.imagePath(digest))
 }
 
 // requireImages returns ErrNotFound if the node lacks the base image or a disc of a VM.

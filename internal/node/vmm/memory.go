@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/engine/qemu/qmp"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // memoryFile has the memory of a VM that was stopped for a move. The next start restores it and deletes the file. A VM that has the file
@@ -64,7 +65,7 @@ func (m *instance) writeMemory(ctx context.Context, r *qemuProcess, rec *record)
 	if err := errors.Join(r.client.SaveMemory(ctx, f, maxMemoryFile(rec.MemoryBytes)), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return os.Rename(f.Name(), m.memoryPath())
+	return durable.Move(f.Name(), m.memoryPath())
 }
 
 // loadMemory loads the VM's memory into a waiting QEMU. It then deletes the file, because the disk is about to diverge from it.

@@ -80,7 +80,7 @@ func (c *bucketDriver) recover(ctx context.Context, id types.VolumeID, size int6
 }
 
 func (c *bucketDriver) fill(ctx context.Context, id types.VolumeID, mark string) (time.Time, error) {
-	if err := os.WriteFile(mark, nil, 0o600); err != nil {
+	if err := durable.Write(mark, nil, 0o600); err != nil {
 		return time.Time{}, err
 	}
 	files, err := c.open(ctx, id)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 	"github.com/cloister-dev/cloister/internal/node/volume/netfs"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -216,7 +217,7 @@ func (k *Manager) copyFiles(ctx context.Context, from types.VolumeID, to *agentv
 		return err
 	}
 	mark := filepath.Join(filepath.Dir(target), unfinished)
-	if err := os.WriteFile(mark, nil, 0o600); err != nil {
+	if err := durable.Write(mark, nil, 0o600); err != nil {
 		return fmt.Errorf("start copying the files: %w", err)
 	}
 	err = runTool(ctx, "cp", "-a", "--reflink=auto", "--sparse=auto", "--", source+"/.", target)

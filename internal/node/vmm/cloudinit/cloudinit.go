@@ -14,6 +14,7 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/node/vmm/lan"
 )
 
@@ -76,7 +77,7 @@ func pack(path, work string, size int64) (err error) {
 	if err := fs.Finalize(iso9660.FinalizeOptions{RockRidge: true, VolumeIdentifier: label}); err != nil {
 		return fmt.Errorf("create seed disk: %w", err)
 	}
-	return nil
+	return durable.SyncTree(path)
 }
 
 // contents returns the files of the disk. User input is encoded as JSON, which is valid YAML and needs no further escaping.

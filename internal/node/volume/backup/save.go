@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // The local cache of the last backup's metadata.
@@ -85,7 +86,7 @@ func saveCache(state, name string, h *head) error {
 	if err := os.Remove(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Rename(filepath.Join(state, nextTree), filepath.Join(state, lastTree)); err != nil {
+	if err := durable.Move(filepath.Join(state, nextTree), filepath.Join(state, lastTree)); err != nil {
 		return err
 	}
 	return os.WriteFile(at, raw, 0o600)

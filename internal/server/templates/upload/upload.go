@@ -19,6 +19,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 // ErrNoSpace means that a file does not fit the limits or the disk. It wraps ErrExhausted.
@@ -213,7 +214,7 @@ func (u *Store) admit(owner Owner, hash string, offset, size int64) error {
 
 // complete moves a finished file to its final name, unless that already exists.
 func (u *Store) complete(hash, from string) (File, error) {
-	if err := os.Link(from, u.Path(hash)); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := durable.Link(from, u.Path(hash)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return File{}, fmt.Errorf("complete upload %s: %w", hash, noSpace(err))
 	}
 	if err := os.Remove(from); err != nil {
