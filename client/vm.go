@@ -411,7 +411,7 @@ type DiskImage struct {
 	// Family and Version are described at [CreateDiskImageRequest].
 	Family  string `json:"family,omitempty"`
 	Version string `json:"version,omitempty"`
-	// State is "ready", "making" (the server is downloading or building it) or "failed".
+	// State is "ready", "making" (the server is downloading or building it), "failed" or "missing" (the server has lost its file).
 	State string `json:"state"`
 	// Reason explains a failure. Progress is 0 to 1, and 0 if it is unknown.
 	Reason   string  `json:"reason,omitempty"`

@@ -19,6 +19,7 @@ const kinds: Record<string, Kind> = {
   refused: 'lost',
   failed: 'failed',
   crashed: 'failed',
+  missing: 'failed',
   down: 'failed',
   unreachable: 'failed',
 }

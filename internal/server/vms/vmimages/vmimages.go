@@ -7,6 +7,7 @@ package vmimages
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -109,6 +110,8 @@ const (
 	Ready     State = "ready"
 	Importing State = "making"
 	Failed    State = "failed"
+	// Missing means that the server has lost the file. Nodes that have a copy can still create VMs from it.
+	Missing State = "missing"
 )
 
 // Image is a ready image, or an import that is running or has failed.
@@ -234,6 +237,9 @@ func (im *Manager) importFile(ctx context.Context, out *types.DiskImage, path st
 // store replicates the file at path and adds it to the directory. It then calls record, which must store a record that names the file.
 func (s *scratch) store(ctx context.Context, path string, f file, size int64, record func() error) error {
 	im := s.images
+	if err := durable.SyncTree(path); err != nil { // not under mu, because it can take minutes
+		return fmt.Errorf("store the file: %w", err)
+	}
 	if im.cfg.Replicate != nil {
 		release, err := im.cfg.Replicate(ctx, f.digest, path)
 		if err != nil {
@@ -300,15 +306,26 @@ func (im *Manager) path(digest string) string {
 	return filepath.Join(im.cfg.Dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
-// link hard-links a file into the image directory. Uploads are on the same file system and remain usable. It requires mu.
+// link hard-links a file into the image directory. Uploads are on the same file system and remain usable. It replaces an existing
+// file, which may be damaged. It requires mu.
 func (im *Manager) link(from, digest string) error {
 	if err := os.MkdirAll(im.cfg.Dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.Link(from, im.path(digest)); err != nil && !errors.Is(err, os.ErrExist) {
+	next := filepath.Join(im.cfg.Dir, workPrefix+rand.Text())
+	defer func() { _ = os.Remove(next) }() // a rename between two links of one file leaves both
+	if err := durable.Link(from, next); err != nil {
 		return err
 	}
-	return durable.SyncDir(im.cfg.Dir)
+	return durable.Move(next, im.path(digest))
+}
+
+// withState returns a recorded image with the state of its file.
+func (im *Manager) withState(i types.DiskImage) Image {
+	if info, err := os.Stat(im.path(i.Digest)); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() < i.Bytes {
+		return Image{DiskImage: i, State: Missing, Reason: "the server lacks the image's file: remove the image, and add it again"}
+	}
+	return Image{DiskImage: i, State: Ready}
 }
 
 // DeleteIfUnused deletes image files unless an image, a VM or a workshop still uses them.
@@ -360,7 +377,7 @@ func (im *Manager) List(ctx context.Context) []Image {
 	imports := im.imports.list(scope) // first, because an import stores the record before it ends
 	for _, i := range im.cfg.Records.DiskImages() {
 		if scope.Sees(i.Project) {
-			out = append(out, Image{DiskImage: i, State: Ready})
+			out = append(out, im.withState(i))
 			imports = slices.DeleteFunc(imports, func(j Image) bool { return j.Project == i.Project && j.Name == i.Name })
 		}
 	}
@@ -396,7 +413,7 @@ func (im *Manager) Find(ctx context.Context, name string) (types.DiskImage, erro
 func (im *Manager) GetReady(ctx context.Context, name string) (types.DiskImage, error) {
 	i, err := im.Get(ctx, name)
 	switch {
-	case err != nil || i.State == Ready:
+	case err != nil || i.State == Ready || i.State == Missing:
 	case i.State == Failed:
 		err = errdefs.Conflictf("import of image %s failed: %s", name, i.Reason)
 	default:
@@ -411,7 +428,7 @@ func (im *Manager) Get(ctx context.Context, name string) (Image, error) {
 		p := types.ScopeOf(ctx).Project()
 		j, importing := im.imports.get(p.NameKey(name)) // first, as in List
 		if i, ok := im.cfg.Records.DiskImageNamed(p, name); ok {
-			return Image{DiskImage: i, State: Ready}, nil
+			return im.withState(i), nil
 		}
 		if importing {
 			return j, nil

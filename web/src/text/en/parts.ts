@@ -54,6 +54,7 @@ export const parts = {
     lost: 'Lost',
     failed: 'Failed',
     crashed: 'Crashed',
+    missing: 'Missing',
     suspended: 'Suspended',
     unknown: 'Unknown',
     ready: 'Ready',
