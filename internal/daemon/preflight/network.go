@@ -109,7 +109,7 @@ func evalNetwork(f networkFacts) []Finding {
 	if f.space != nil {
 		return []Finding{fail("nftables", fmt.Sprintf("not tested: %v", f.space), "run as root, on a kernel with network namespaces")}
 	}
-	link, table := ok("links", "veth interfaces can be created"), ok("nftables", "the kernel accepts the required rules")
+	link, table := ok("links", "veth interfaces can be created"), ok("nftables", "the required kinds of rules work")
 	if f.link != nil {
 		link = fail("links", fmt.Sprintf("cannot create a veth interface: %v", f.link), "modprobe veth (CONFIG_VETH)")
 	}

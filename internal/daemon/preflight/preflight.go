@@ -107,7 +107,7 @@ func Run(ctx context.Context, s Settings) []Finding {
 		checkKernel, checkEnvironment, checkPrivileges, checkNamespaces, checkEngine, checkCgroups,
 		checkMemory, checkDirectories, checkDisk, checkStorage, checkLimits,
 		checkNftables, checkForwarding, checkFirewalls, checkSavedRules, checkRange, checkResolvers, checkNames, checkListeners, checkCertificate, checkSecrets,
-		checkClock, checkTools, checkClients, checkDevices,
+		checkUsers, checkClock, checkTools, checkClients, checkDevices,
 	}
 	var out []Finding
 	for _, check := range checks {

@@ -9,18 +9,17 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 )
 
 const (
 	// fileServerName is the process name of a checkpoint's file server.
 	fileServerName = "cloister-files"
-	nobody         = 65534
 	maxServed      = 4 << 10 // maximum size of its result, in bytes
 	firstPassed    = 3       // the first descriptor passed to a child process
 )
@@ -75,7 +74,7 @@ func serveFiles(raw []byte) (serveResult, error) {
 			return serveResult{}, err
 		}
 	}
-	if err := dropPrivileges(); err != nil {
+	if err := confineHelper(); err != nil {
 		return serveResult{}, err
 	}
 	s := &fileServer{sock: firstPassed, write: args.Write, files: map[string]*os.File{}}
@@ -87,21 +86,6 @@ func serveFiles(raw []byte) (serveResult, error) {
 	}
 	err := s.serve()
 	return serveResult{Shared: s.shared.Load(), Errno: s.errno.Load()}, err
-}
-
-// dropPrivileges drops all privileges. The files to serve are already open.
-func dropPrivileges() error {
-	err := syscall.Setgroups(nil)
-	if err == nil {
-		err = syscall.Setresgid(nobody, nobody, nobody)
-	}
-	if err == nil {
-		err = syscall.Setresuid(nobody, nobody, nobody)
-	}
-	if err != nil {
-		return fmt.Errorf("drop privileges: %w", err)
-	}
-	return nil
 }
 
 // fileProcess is a file server's process.
@@ -157,7 +141,7 @@ func (p *fileProcess) start(ctx context.Context, sock *os.File, files map[string
 	cmd.Env = []string{}
 	cmd.ExtraFiles = passed
 	cmd.Stdout = &p.out
-	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Cloneflags: confine.Namespaces | unix.CLONE_NEWNET}
 	if in.dir != nil {
 		cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(in.dir.Fd())
 	}

@@ -188,8 +188,8 @@ func TestPlacement(t *testing.T) {
 		}
 	}
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", list[0].PID))
-	if err != nil || !bytes.Contains(raw, []byte("\nUid:\t65534\t65534\t65534\t65534\n")) || !bytes.Contains(raw, []byte("\nCapEff:\t0000000000000000\n")) {
-		t.Errorf("the sentry does not run as the unprivileged user nobody: %s, %v", raw, err)
+	if err != nil || !bytes.Contains(raw, []byte("\nCapEff:\t0000000000000000\n")) {
+		t.Errorf("the sentry has capabilities: %s, %v", raw, err)
 	}
 }
 

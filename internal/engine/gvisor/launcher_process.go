@@ -203,7 +203,7 @@ func (r *startRequest) create(files []*os.File) (*runsc.Sandbox, error) {
 	if r.Group {
 		args.CloneIntoCgroupFD = files[want-1]
 	}
-	s, err := runsc.New(conf, args)
+	s, err := startSentry(conf, args)
 	if err != nil {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ type boot struct {
 // returns immediately. It must be the first call in main, and in TestMain if the tests use the engine.
 func Maybe() {
 	maybeServeFiles()
-	bases.Maybe(dropPrivileges)
+	bases.Maybe(confineHelper)
 	maybeRunLauncher()
 	mounts.Maybe(joinSoon)
 	if filepath.Base(os.Args[0]) != "runsc-sandbox" {

@@ -7,7 +7,7 @@
 //
 // The kernel boots with an initramfs from package boot, whose init is package vminit. One read-only disk has the root image, and a second
 // disk takes the guest's writes. QEMU receives both as open files, along with the tap device. The second disk has no name, so it disappears
-// with the last process that has it open. QEMU runs as the user nobody in a jail.
+// with the last process that has it open. QEMU runs as its own user in a jail.
 //
 // The first serial port is the console, on which the kernel reports OOM kills and the exit of the first process. The second carries
 // requests to vminit. QEMU accepts one client per socket. The console stays connected while the guest is monitored, and the other sockets

@@ -10,10 +10,12 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 )
 
-// FilterUser is the user and group ID of the egress filter. Distributions assign it to no account, and it fits a container's 16-bit range.
-const FilterUser = 65530
+// FilterUser is the user and group ID of the egress filter.
+const FilterUser = confine.EgressUser
 
 // setSealed has the links on which IP forwarding is off.
 const setSealed = "sealed"

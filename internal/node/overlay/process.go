@@ -9,7 +9,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
-	"syscall"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -17,6 +16,8 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 	"golang.zx2c4.com/wireguard/tun"
+
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 )
 
 const (
@@ -24,7 +25,6 @@ const (
 	processName = "cloister-tunnel"
 	// ProcessMemory is that process's memory limit in bytes. Packets that do not fit are dropped.
 	ProcessMemory = 256 << 20
-	nobody        = 65534
 )
 
 // socketPath returns the conventional path of a userspace WireGuard link's configuration socket.
@@ -130,9 +130,5 @@ func openLink(name string, mtu int) (tun.Device, error) {
 
 // dropPrivileges switches to the unprivileged user before the process parses network input.
 func dropPrivileges() error {
-	err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(nobody), syscall.Setuid(nobody), unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
-	if err != nil {
-		return fmt.Errorf("drop root privileges: %w", err)
-	}
-	return nil
+	return errors.Join(confine.SetUser(confine.OverlayUser), unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 }

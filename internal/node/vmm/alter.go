@@ -44,7 +44,7 @@ func (m *instance) requireIdleDisk() (*record, error) {
 
 // onDisk runs qemu-img on the disk. The caller holds opLock, and the VM is stopped.
 func (m *instance) onDisk(ctx context.Context, rec *record, args ...string) error {
-	spec := m.jail(m.tools.Image, args...)
+	spec := m.toolJail(m.tools.Image, args...)
 	spec.Binds = m.binds(rec)
 	ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 	defer cancel()

@@ -25,7 +25,7 @@ func Converter(root string) func(ctx context.Context, from, format, to string, m
 			return err
 		}
 		spec := &jail.Spec{
-			Root: root, Program: program, Args: []string{"convert", "-q", "-f", format, "-O", "qcow2", "/from", "/to"}, MaxFileBytes: maxBytes,
+			Root: root, Program: program, FileTool: true, Args: []string{"convert", "-q", "-f", format, "-O", "qcow2", "/from", "/to"}, MaxFileBytes: maxBytes,
 			Binds: []jail.Bind{{From: from, At: "/from"}, {From: to, At: "/to", Writable: true}},
 		}
 		if format == "vmdk" { // a conversion would silently read zeros past the end of a truncated file
@@ -65,7 +65,7 @@ func HeadReader(root string) func(ctx context.Context, from string, size int) ([
 		ctx, cancel := context.WithTimeout(ctx, toolTimeout)
 		defer cancel()
 		_, err = runTool(ctx, &jail.Spec{
-			Root: root, Program: program, Args: []string{"dd", "-f", "qcow2", "-O", "raw", "bs=" + strconv.Itoa(size), "count=1", "if=/from", "of=/to"},
+			Root: root, Program: program, FileTool: true, Args: []string{"dd", "-f", "qcow2", "-O", "raw", "bs=" + strconv.Itoa(size), "count=1", "if=/from", "of=/to"},
 			Binds: []jail.Bind{{From: from, At: "/from"}, {From: to.Name(), At: "/to", Writable: true}}, MaxFileBytes: int64(size),
 		})
 		if err != nil {

@@ -44,7 +44,7 @@ func (m *instance) flattenTo(ctx context.Context, rec *record, to *os.File, form
 	if err := to.Chown(jail.Nobody, jail.Nobody); err != nil {
 		return err
 	}
-	spec := m.jail(m.tools.Image, "convert", "-q", "-f", "qcow2", "-O", string(format), m.diskInJail(), "/to")
+	spec := m.toolJail(m.tools.Image, "convert", "-q", "-f", "qcow2", "-O", string(format), m.diskInJail(), "/to")
 	spec.Binds = append(m.binds(rec), jail.Bind{From: to.Name(), At: "/to", Writable: true})
 	spec.MaxFileBytes = rec.DiskBytes + rec.DiskBytes/tablesPart + tablesMinBytes
 	_, err := runTool(ctx, spec) // no timeout, because the duration depends on the disk's size

@@ -61,7 +61,7 @@ func (ms *Manager) fsTool(file string, maxBytes int64) generalize.Tool {
 		if err != nil {
 			return "", 0, err
 		}
-		spec := ms.jail("/usr/bin/prlimit", slices.Concat([]string{fsToolMemory, "--", program}, args, []string{"/disk"})...)
+		spec := ms.toolJail("/usr/bin/prlimit", slices.Concat([]string{fsToolMemory, "--", program}, args, []string{"/disk"})...)
 		spec.Input, spec.Binds, spec.MaxFileBytes = os.NewFile(uintptr(fd), "input"), []jail.Bind{{From: file, At: "/disk", Writable: true}}, maxBytes
 		defer func() { _ = spec.Input.Close() }() // it is read by then
 		if _, err := spec.Input.WriteAt([]byte(input), 0); err != nil {

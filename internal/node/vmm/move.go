@@ -94,7 +94,7 @@ func (m *instance) blankDisk(ctx context.Context, rec record) error {
 	if err := errors.Join(qcow2.Blank(f), f.Close()); err != nil {
 		return err
 	}
-	spec := m.jail(m.tools.Image, "check", "-q", "-f", "qcow2", "-r", "all", m.diskInJail())
+	spec := m.toolJail(m.tools.Image, "check", "-q", "-f", "qcow2", "-r", "all", m.diskInJail())
 	rec.AgentToken = "" // the agent's files are created at start
 	spec.Binds = m.binds(&rec)
 	_, err = runTool(ctx, spec) // no timeout, because the duration depends on the disk's size

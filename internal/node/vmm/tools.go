@@ -199,6 +199,13 @@ func (ms *Manager) jail(program string, args ...string) *jail.Spec {
 	return &jail.Spec{Root: filepath.Join(ms.cfg.Dir, rootDir), Program: program, Args: args}
 }
 
+// toolJail returns the jail for a tool that parses untrusted disks.
+func (ms *Manager) toolJail(program string, args ...string) *jail.Spec {
+	spec := ms.jail(program, args...)
+	spec.FileTool = true
+	return spec
+}
+
 // exitError describes a command that failed.
 type exitError struct {
 	program, output string

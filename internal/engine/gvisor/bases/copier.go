@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
@@ -50,6 +51,9 @@ func startCopier(ctx context.Context, program string, out *os.File, sources []*o
 	c.cmd.Args, c.cmd.Env = []string{copierName, strconv.Itoa(len(sources))}, []string{}
 	c.cmd.ExtraFiles, c.cmd.Stdout = append([]*os.File{out}, sources...), &c.out
 	c.cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+	if os.Geteuid() == 0 { // a copier that confines itself fails without them
+		c.cmd.SysProcAttr.Cloneflags = confine.Namespaces | unix.CLONE_NEWNET
+	}
 	if c.in, err = c.cmd.StdinPipe(); err == nil {
 		err = c.cmd.Start()
 	}

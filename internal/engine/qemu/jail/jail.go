@@ -1,6 +1,6 @@
 // Package jail starts QEMU and its tools with access to only what they need.
 //
-// Each process runs as the user nobody in its own namespaces. Its root contains the host's binaries and libraries, read-only, and the files
+// Each process runs as confine.QEMUUser in its own namespaces. Its root contains the host's binaries and libraries, read-only, and the files
 // that the caller specifies. It outlives its parent. The setup runs on a dedicated thread that exits afterwards.
 package jail
 
@@ -19,9 +19,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 )
 
-// Nobody is the UID and GID of jailed processes.
+// Nobody owns the private files of jailed processes. Earlier versions run QEMU as that user, so the files stay usable after a downgrade.
+// Jails get access through their group, and the directories block all other users.
 const Nobody = 65534
 
 // Bind is a host file or directory that is mounted in a jail.
@@ -54,11 +56,16 @@ type Spec struct {
 	Files  []*os.File
 	// MaxFileBytes limits the size of the files that the process writes. 0 means no limit.
 	MaxFileBytes int64
+	// FileTool restricts the process to the system calls and the memory that a tool for disk images needs. QEMU installs its own filter.
+	FileTool bool
 }
 
 // limiter is prlimit from util-linux. A process may always lower its own limits, whereas setting those of another needs a capability that
 // some hosts lack.
 const limiter = "/usr/bin/prlimit"
+
+// maxToolMemory limits the heap and the stacks of a tool, in bytes.
+const maxToolMemory = 2 << 30
 
 // command returns the command line, wrapped in limiter.
 func (s *Spec) command() []string {
@@ -67,6 +74,9 @@ func (s *Spec) command() []string {
 	limits := []string{limiter, "--core=0", "--memlock=0"}
 	if s.MaxFileBytes > 0 {
 		limits = append(limits, fmt.Sprintf("--fsize=%d", s.MaxFileBytes))
+	}
+	if s.FileTool {
+		limits = append(limits, fmt.Sprintf("--data=%d", maxToolMemory))
 	}
 	return slices.Concat(limits, []string{"--", s.Program}, s.Args)
 }
@@ -122,13 +132,18 @@ func (s *Spec) start() (*os.Process, error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("set no_new_privs: %w", err)
 	}
+	if s.FileTool {
+		if err := confine.FileTool().InstallOnThread(); err != nil {
+			return nil, err
+		}
+	}
 	output := cmp.Or(s.Output, null)
 	command := s.command()
 	return os.StartProcess(command[0], command, &os.ProcAttr{
 		Dir: "/", Env: []string{"PATH=/usr/bin", "LC_ALL=C"}, Files: append([]*os.File{cmp.Or(s.Input, null), output, output}, s.Files...),
 		Sys: &syscall.SysProcAttr{
 			Setsid: true, Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS,
-			Credential: &syscall.Credential{Uid: Nobody, Gid: Nobody, Groups: groups},
+			Credential: &syscall.Credential{Uid: confine.QEMUUser, Gid: confine.QEMUUser, Groups: groups},
 		},
 	})
 }
@@ -180,17 +195,7 @@ func (s *Spec) makeRoot() error {
 	if err := errors.Join(s.bindSystem(), s.bindGiven(), s.writeResolvers()); err != nil {
 		return err
 	}
-	if err := unix.Chdir(s.Root); err != nil {
-		return fmt.Errorf("enter root: %w", err)
-	}
-	// pivot_root stacks the old root on top of the new one, where it is then unmounted.
-	if err := unix.PivotRoot(".", "."); err != nil {
-		return fmt.Errorf("change root: %w", err)
-	}
-	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount the host's root: %w", err)
-	}
-	return unix.Mount("", "/", "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, "")
+	return confine.PivotRoot(s.Root)
 }
 
 // bindSystem mounts the host's binaries and libraries. On most hosts, /lib and its siblings are symlinks into /usr.
@@ -230,11 +235,20 @@ func (s *Spec) bindGiven() error {
 		}
 	}
 	for _, b := range s.Binds {
-		if err := s.bind(b, true); err != nil {
+		if err := errors.Join(s.bind(b, true), shareWithJails(b.From)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// shareWithJails gives the group of jailed processes the access to a file that Nobody has as its owner.
+func shareWithJails(path string) error {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil || st.Uid != Nobody {
+		return err
+	}
+	return errors.Join(os.Chown(path, -1, confine.QEMUUser), os.Chmod(path, os.FileMode(st.Mode|(st.Mode&0o700)>>3).Perm()))
 }
 
 // bind mounts a host file or directory in the jail. plain adds MS_NODEV.
@@ -244,7 +258,7 @@ func (s *Spec) bind(b Bind, plain bool) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil { //nolint:gosec // the user nobody must traverse it
+	if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil { //nolint:gosec // the jailed user must traverse it
 		return err
 	}
 	if info.IsDir() {

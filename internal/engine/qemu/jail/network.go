@@ -3,6 +3,8 @@ package jail
 import (
 	"fmt"
 	"os"
+
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 )
 
 // InNetworkOf calls do in the network namespace of a process. Sockets that do creates stay in that namespace.
@@ -26,7 +28,7 @@ func (s *Spec) allowPing() error {
 	if !s.Ping {
 		return nil
 	}
-	if err := os.WriteFile("/proc/sys/net/ipv4/ping_group_range", fmt.Appendf(nil, "%d %[1]d", Nobody), 0); err != nil {
+	if err := os.WriteFile("/proc/sys/net/ipv4/ping_group_range", fmt.Appendf(nil, "%d %[1]d", confine.QEMUUser), 0); err != nil {
 		return fmt.Errorf("allow ICMP echo sockets: %w", err)
 	}
 	return nil

@@ -1,0 +1,45 @@
+package gvisor
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/cgroup"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/lib/confine/confinetest"
+)
+
+func TestProcessesMatchTheSecurityModel(t *testing.T) {
+	p := newTestEnv(t)
+	e := p.open(t)
+	s := mounted(t, p, wires{}, e, engine.Mount{Dir: t.TempDir(), Path: "/data"})
+	copier, err := bases.NewWriter(t.Context(), e.program, t.TempDir(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer copier.Close()
+	files, err := startFileServer(t.Context(), e.program, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = files.wait() }()
+	guests, err := e.List(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	confinetest.Check(t, "runsc-sandbox", guests[0].PID)
+	confinetest.Check(t, "cloister-mounts", recordedServers(e.bundle(s.ID))[0])
+	confinetest.Check(t, fileServerName, files.cmd.Process.Pid)
+	byName := map[string]int{}
+	for _, pid := range cgroup.Descendants(os.Getpid()) {
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		name, _, _ := strings.Cut(string(line), "\x00")
+		byName[name] = pid
+	}
+	for _, name := range []string{"cloister-bases", launcherName} {
+		confinetest.Check(t, name, byName[name])
+	}
+}
