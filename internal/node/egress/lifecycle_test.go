@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/confine/confinetest"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
@@ -197,4 +198,13 @@ func TestUpgradeWaitsForOpenConnections(t *testing.T) {
 	})
 	g.wantName("a.test")
 	g.wantNoName("b.test")
+}
+
+func TestProcessesMatchTheSecurityModel(t *testing.T) {
+	l := newLab(t)
+	l.guest(only("a.test")).wantName("a.test")
+	confinetest.Check(t, processName, l.filterPID())
+	holder := <-l.holders
+	l.holders <- holder
+	confinetest.Check(t, holderName, holder.PID)
 }

@@ -2,6 +2,7 @@ package egress
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,13 +13,12 @@ import (
 	"runtime/debug"
 	"strconv"
 	"sync"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 	"github.com/cloister-dev/cloister/internal/node/egress/egresslog"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
-	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 const (
@@ -26,6 +26,8 @@ const (
 	processName = "cloister-egress"
 	// ProcessMemory is that process's memory limit in bytes, including its socket buffers.
 	ProcessMemory = 1 << 30
+	// memoryBudget leaves space for garbage, and for the growth between two measurements.
+	memoryBudget = ProcessMemory * 7 / 16
 
 	// The process's file descriptors after the standard ones.
 	controlFD     = 3
@@ -61,22 +63,23 @@ func runFilter(args []string) error {
 		return fmt.Errorf("%s: %q sockets: expected %d or %d", processName, args[1], socketPacketLog, maxSockets)
 	}
 	debug.SetMemoryLimit(ProcessMemory / 2)
-	logs, err := egresslog.Open(args[0])
-	if err != nil {
+	_, _ = x509.SystemCertPool() // it caches the host's CAs, whose files become unreachable
+	if err := confine.Enter(confine.EgressUser, args[0]); err != nil {
 		return err
 	}
-	if err := dropPrivileges(); err != nil {
+	logs, err := egresslog.Open(confine.DataDir)
+	if err != nil {
 		return err
 	}
 	c := &controller{ready: make(chan struct{})}
 	for i := range count {
 		c.sockets = append(c.sockets, firstSocketFD+i)
 	}
-	if c.filter, err = filter.New(logs, slog.New(slog.NewJSONHandler(os.Stderr, nil))); err != nil {
+	if c.filter, err = filter.New(logs, slog.New(slog.NewJSONHandler(os.Stderr, nil)), memoryBudget); err != nil {
 		return err
 	}
 	inputs, err := c.sockets.inputs()
-	if err != nil {
+	if err := errors.Join(err, allowedCalls().Install()); err != nil {
 		return err
 	}
 	failed := make(chan error, 2)
@@ -88,17 +91,16 @@ func runFilter(args []string) error {
 	return <-failed
 }
 
-// dropPrivileges switches to its own unprivileged user before the process parses network input. The switch also bars that user's other processes
-// from tracing this one.
-func dropPrivileges() error {
-	err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(guestnet.FilterUser), syscall.Setuid(guestnet.FilterUser), unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0))
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0); errno != 0 && errno != unix.ENOTSUP { // with cgo
-		err = errors.Join(err, errno)
-	}
-	if err != nil {
-		return fmt.Errorf("drop root privileges: %w", err)
-	}
-	return nil
+// allowedCalls permits the logs and IP sockets. Other sockets would reach the host's services, because the filter shares its network.
+func allowedCalls() confine.Filter {
+	return confine.Runtime().Allow(
+		unix.SYS_ACCEPT4, unix.SYS_CONNECT, unix.SYS_SHUTDOWN, unix.SYS_RECVFROM, unix.SYS_RECVMSG, unix.SYS_SENDTO, unix.SYS_SENDMSG,
+		unix.SYS_GETSOCKNAME, unix.SYS_GETPEERNAME, unix.SYS_GETSOCKOPT, unix.SYS_SETSOCKOPT,
+		unix.SYS_OPENAT, unix.SYS_NEWFSTATAT, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2,
+	).
+		AllowWith(unix.SYS_SOCKET, 0, unix.AF_INET).
+		AllowWith(unix.SYS_LISTEN, 0, controlFD).
+		AllowWith(unix.SYS_IOCTL, 1, unix.SIOCINQ, unix.SIOCOUTQ)
 }
 
 // controller carries out the daemon's requests.

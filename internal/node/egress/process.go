@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/confine"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
@@ -157,7 +158,7 @@ func spawn(cfg *Config, s sockets) (*exec.Cmd, error) {
 	cmd := exec.Command(cfg.Program, logs, strconv.Itoa(len(s))) //nolint:gosec,noctx // this binary, which must outlive the daemon
 	cmd.Args[0], cmd.Dir, cmd.Env = processName, "/", []string{} // the daemon's environment may have credentials
 	cmd.Stderr, cmd.ExtraFiles = output, append([]*os.File{control}, files...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: confine.Namespaces}
 	return cmd, cmd.Start()
 }
 

@@ -127,7 +127,9 @@ func (f *Filter) dial(ctx context.Context, sb *sandbox, addresses []netip.Addr, 
 			d.Timeout = attemptTimeout
 		}
 		var conn *net.TCPConn
-		if conn, err = d.DialTCP(ctx, "tcp4", netip.AddrPort{}, netip.AddrPortFrom(a, port)); err == nil {
+		var dialed net.Conn
+		if dialed, err = d.DialContext(ctx, "tcp4", netip.AddrPortFrom(a, port).String()); err == nil { // DialTCP calls bind, which seccomp denies
+			conn, _ = dialed.(*net.TCPConn)
 			return conn, nil
 		}
 		sb.failed.add(a)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -21,6 +22,30 @@ const (
 	maxCachedAddresses = 8
 	maxCacheTime       = time.Minute
 )
+
+// sessionListener accepts connections as sessions, so that the limits of their sandbox and the memory budget apply to them.
+type sessionListener struct {
+	net.Listener
+	next func() (*session, error)
+}
+
+func (l sessionListener) Accept() (net.Conn, error) {
+	s, err := l.next()
+	if err != nil {
+		return nil, err
+	}
+	return sessionConn{s.guest, s}, nil
+}
+
+type sessionConn struct {
+	net.Conn
+	session *session
+}
+
+func (c sessionConn) Close() error {
+	c.session.close()
+	return nil
+}
 
 // serveDNS handles one query of a guest.
 func (f *Filter) serveDNS(ctx context.Context, w dns.ResponseWriter, q *dns.Msg) {

@@ -60,6 +60,8 @@ type Filter struct {
 	logs *egresslog.Dir
 	log  *slog.Logger
 	host *hostAddresses
+	// budget limits the bytes of the heap and of the data in sockets.
+	budget int64
 	// requests passes connections to the HTTP server.
 	requests *connQueue
 
@@ -69,13 +71,13 @@ type Filter struct {
 	guests   map[netip.Addr]*sandbox
 }
 
-// New returns a filter that knows no sandboxes.
-func New(logs *egresslog.Dir, log *slog.Logger) (*Filter, error) {
+// New returns a filter that knows no sandboxes. All of them together may use budget bytes of memory.
+func New(logs *egresslog.Dir, log *slog.Logger, budget int64) (*Filter, error) {
 	host, err := openHostAddresses()
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{logs: logs, log: log, host: host, requests: newConnQueue(), guests: make(map[netip.Addr]*sandbox)}, nil
+	return &Filter{logs: logs, log: log, host: host, budget: budget, requests: newConnQueue(), guests: make(map[netip.Addr]*sandbox)}, nil
 }
 
 // Reset replaces the settings and all sandboxes. Connections that are still allowed stay open.
@@ -145,7 +147,7 @@ func (f *Filter) Log(address netip.Addr, e types.EgressEntry) {
 	}
 }
 
-// Connections returns the number of open HTTP and TLS connections.
+// Connections returns the number of open TCP connections.
 func (f *Filter) Connections() (n int) {
 	for _, sb := range f.all() {
 		n += sb.connections()
@@ -181,7 +183,9 @@ func (f *Filter) Serve(ctx context.Context, s Sockets) error {
 	g, ctx := errgroup.WithContext(ctx)
 	resolver := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { f.serveDNS(ctx, w, q) })
 	g.Go((&dns.Server{PacketConn: s.DNSPackets, Handler: resolver}).ActivateAndServe)
-	g.Go((&dns.Server{Listener: s.DNSStreams, Handler: resolver}).ActivateAndServe)
+	streams := sessionListener{s.DNSStreams, func() (*session, error) { return f.accept(ctx, s.DNSStreams) }}
+	g.Go((&dns.Server{Listener: streams, Handler: resolver}).ActivateAndServe)
+	g.Go(func() error { f.enforceBudget(ctx); return nil })
 	g.Go(func() error { return f.serveHTTP(ctx) })
 	g.Go(func() error { return f.acceptHTTP(ctx, s.HTTP) })
 	g.Go(func() error { return f.serveTLS(ctx, s.TLS) })

@@ -67,6 +67,8 @@ func (f *Filter) decrypt(ctx context.Context, s *session, name string, hello []b
 // serve forwards one request with the injected headers. The transport verifies the server's certificate first, and follows no redirects.
 func (c *decryptedConn) serve(w http.ResponseWriter, r *http.Request) {
 	s := c.session
+	s.requests.Add(1)
+	defer s.requests.Add(-1)
 	if name, _ := types.ParseHostName(strings.TrimSuffix(r.Host, ":443")); name != c.name || r.Method == http.MethodConnect {
 		const reason = "the request is not for the host of the TLS handshake"
 		s.deny(r.Host, policy.Decision{}, reason)

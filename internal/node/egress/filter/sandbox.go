@@ -13,7 +13,7 @@ import (
 
 // Limits per sandbox, so that one cannot starve the others.
 const (
-	// maxSessions limits the open HTTP and TLS connections. Further ones are reset.
+	// maxSessions limits the open TCP connections. Further ones are reset.
 	maxSessions = 1024
 	// maxQueries limits the concurrent upstream DNS queries. Further ones fail with SERVFAIL.
 	maxQueries = 256
@@ -53,6 +53,17 @@ func (sb *sandbox) connections() int {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	return len(sb.sessions)
+}
+
+// upstreams returns the open sessions with their upstream connections, which may be nil.
+func (sb *sandbox) upstreams() map[*session]*net.TCPConn {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	all := make(map[*session]*net.TCPConn, len(sb.sessions))
+	for s := range sb.sessions {
+		all[s] = s.upstream
+	}
+	return all
 }
 
 // open registers a guest's connection. It returns nil if the sandbox is closed or at its limit.

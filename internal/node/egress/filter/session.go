@@ -32,6 +32,8 @@ type session struct {
 	dialed netip.AddrPort
 	// sent and received count the bytes of the upstream connections.
 	sent, received atomic.Int64
+	// requests counts the decrypted requests in flight.
+	requests atomic.Int64
 	// afterEnd is context.AfterFunc for the end of the session, which markEnded announces.
 	afterEnd  func(func()) (stop func() bool)
 	markEnded func()
