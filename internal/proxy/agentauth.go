@@ -15,7 +15,9 @@ import (
 // agentAuth replaces a client's credentials in a request to the guest agent. Only proxies and servers can verify clients' tokens, so a
 // compromised node cannot obtain them. The agent's own token never leaves the cluster.
 type agentAuth struct {
-	// token replaces X-Access-Token, and signature replaces that of a signed URL. Empty means no replacement.
+	// strip removes the X-Access-Token of the client.
+	strip bool
+	// token becomes X-Access-Token, and signature replaces that of a signed URL. Either may be empty.
 	token, signature string
 	// signer is the holder of the token that signed the URL, if the signature was verified for this exchange.
 	signer types.Holder
@@ -28,14 +30,26 @@ const noToken = "-"
 func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client netip.Addr) (agentAuth, *failure) {
 	r, v := dest.route, dest.credentials
 	switch {
+	case !types.IsPrivilegedPort(dest.port): // any other token or signature belongs to the application
+		return agentAuth{strip: v.valid}, nil
 	case r.Agent == "":
 		return agentAuth{}, nil
 	case v.valid:
-		return agentAuth{token: r.Agent}, nil
-	case dest.port != GuestAgentPort: // any other token or signature belongs to the application
-		return agentAuth{}, nil
+		return agentAuth{strip: true, token: r.Agent}, nil
 	case v.token != "":
-		return agentAuth{token: noToken}, nil
+		return agentAuth{strip: true, token: noToken}, nil
+	case dest.port != GuestAgentPort:
+		return agentAuth{strip: true}, nil
+	}
+	auth, fail := rs.agentSignatureFor(ctx, dest, client)
+	auth.strip = true // a token may follow an empty one
+	return auth, fail
+}
+
+// agentSignatureFor is agentAuthFor for a request to the agent that has no token.
+func (rs *resolver) agentSignatureFor(ctx context.Context, dest destination, client netip.Addr) (agentAuth, *failure) {
+	r, v := dest.route, dest.credentials
+	switch {
 	case v.signed.Signature == "" || rs.signatures == nil:
 		return agentAuth{signature: noToken}, nil
 	case dest.form == formSignature: // the signature already identified the sandbox
@@ -45,13 +59,13 @@ func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client n
 	}
 	signed := v.signed
 	signed.Of = dest.id
-	if holder, ok := rs.checked.get(signed); ok {
+	if holder, ok := rs.checked.get(checkedURL{signed, r.Access}); ok {
 		return agentAuth{signature: signed.Sign(r.Agent), signer: holder}, nil
 	}
 	_, holder, err := rs.signatures.SandboxBySignature(ctx, signed)
 	switch {
 	case err == nil:
-		rs.checked.add(signed, holder)
+		rs.checked.add(checkedURL{signed, r.Access}, holder)
 		return agentAuth{signature: signed.Sign(r.Agent), signer: holder}, nil
 	case errors.Is(err, errdefs.ErrNotFound), errors.Is(err, errdefs.ErrInvalid):
 		rs.throttle.missed(client)
@@ -63,24 +77,30 @@ func (rs *resolver) agentAuthFor(ctx context.Context, dest destination, client n
 // maxChecked limits the number of cached signatures.
 const maxChecked = 4096
 
+// checkedURL is a signed URL, and the sandbox's access token at the time of its verification.
+type checkedURL struct {
+	url    types.SignedURL
+	access types.TokenSum
+}
+
 // signatureCache caches verified signatures with their holders. Pages and media players request the same file repeatedly.
 type signatureCache struct {
 	mu  sync.Mutex
-	all map[types.SignedURL]types.Holder
+	all map[checkedURL]types.Holder
 }
 
-func (c *signatureCache) get(s types.SignedURL) (types.Holder, bool) {
+func (c *signatureCache) get(s checkedURL) (types.Holder, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	h, ok := c.all[s]
 	return h, ok
 }
 
-func (c *signatureCache) add(s types.SignedURL, h types.Holder) {
+func (c *signatureCache) add(s checkedURL, h types.Holder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.all == nil || len(c.all) >= maxChecked {
-		c.all = make(map[types.SignedURL]types.Holder)
+		c.all = make(map[checkedURL]types.Holder)
 	}
 	c.all[s] = h
 }

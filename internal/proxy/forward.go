@@ -45,7 +45,7 @@ func newForwarder(cfg Config, m *metrics) *forwarder {
 	return &forwarder{
 		guests:       g,
 		waits:        &waits{router: cfg.Router, guests: g, signatures: cfg.Signatures, timeout: cfg.WaitTimeout, metrics: m},
-		holders:      &holders{server: cfg.Signatures, guests: g, every: recheckEvery, verdicts: make(map[types.Holder]verdict)},
+		holders:      &holders{server: cfg.Signatures, router: cfg.Router, guests: g, every: recheckEvery, verdicts: make(map[types.Holder]verdict)},
 		router:       cfg.Router,
 		maxResumeAge: maxResumeAge,
 		metrics:      m,
@@ -89,6 +89,9 @@ func (ex *exchange) rewrite(pr *httputil.ProxyRequest) {
 	out := pr.Out
 	out.URL = guestURL(ex.dest.target, pr.In.URL)
 	out.URL.RawQuery = ex.dest.agentAuth.resigned(out.URL.RawQuery)
+	if ex.dest.agentAuth.strip {
+		delete(out.Header, headerAccess)
+	}
 	if ex.dest.agentAuth.token != "" {
 		out.Header.Set(headerAccess, ex.dest.agentAuth.token)
 	}

@@ -137,7 +137,7 @@ func (t *transit) compose() error {
 	for i := range h.Fields {
 		f := &h.Fields[i]
 		switch {
-		case f.Hop || proxyField(f.Name) || t.dest.agentAuth.token != "" && h1.Is(f.Name, "x-access-token"):
+		case f.Hop || proxyField(f.Name) || t.dest.agentAuth.strip && h1.Is(f.Name, "x-access-token"):
 		case h1.Is(f.Name, "cookie") && mayHoldSession(f.Value):
 			if left := guestCookies(string(f.Value)); left != "" {
 				out = h1.AppendField(out, f.Name, left)

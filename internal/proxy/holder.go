@@ -26,7 +26,11 @@ const (
 var errRevoked = errors.New("the token was revoked")
 
 // tokenHolders are the holders of a request's bound tokens. Either may be empty.
-type tokenHolders struct{ access, traffic types.Holder }
+type tokenHolders struct {
+	access, traffic types.Holder
+	// series is the tokenSeries of the route, if the request has a valid token or a signature.
+	series types.TokenSum
+}
 
 // verdict is what the proxy knows about a holder.
 type verdict struct {
@@ -52,6 +56,7 @@ const (
 // the last list of valid holders, so that sandbox traffic survives a server outage.
 type holders struct {
 	server signatures // may be nil
+	router router
 	guests *guests
 	every  time.Duration
 
@@ -172,12 +177,13 @@ func (hs *holders) scheduleLocked() {
 	}
 }
 
-// recheck aborts the open requests of revoked holders, and repeats unanswered queries. It reschedules itself while there are any of either.
+// recheck aborts the open requests with revoked or rotated tokens, and repeats unanswered queries. It reschedules itself while it has work.
 func (hs *holders) recheck() {
 	hs.mu.Lock()
 	hs.again = false
 	hs.mu.Unlock()
 	due, open := hs.guests.openHolders()
+	tokens := open && hs.cutRotated()
 	hs.mu.Lock()
 	for h, v := range hs.verdicts {
 		if v.unanswered {
@@ -195,7 +201,7 @@ func (hs *holders) recheck() {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	hs.scheduled = false
-	if open && (hs.again || len(due) > 0) {
+	if open && (hs.again || tokens || len(due) > 0) {
 		hs.scheduleLocked()
 	}
 }

@@ -113,6 +113,9 @@ func (rs *resolver) find(ctx context.Context, t target, h head) (destination, *f
 	dest := destination{target: t, route: route, arrived: time.Now(), credentials: credentialsOf(t, route, h), tokenless: lacksToken(t, route.Secure, h)}
 	dest.isolated = rs.isolatePaths && t.sharesOrigin()
 	dest.holders = tokenHolders{access: cmp.Or(dest.credentials.holder, signer), traffic: traffic}
+	if dest.credentials.valid || dest.credentials.signed.Signature != "" || route.Traffic != "" {
+		dest.holders.series = tokenSeries(&route)
+	}
 	if fail := rs.holders.admit(ctx, t, dest.holders); fail != nil {
 		return destination{}, fail
 	}

@@ -15,12 +15,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
-
-// interpreterPort is where the E2B SDKs expect the code interpreter.
-const interpreterPort = 49999
 
 // maxCellResponse limits what is read from a sandbox for one cell.
 const maxCellResponse = 128 << 20
@@ -75,7 +73,7 @@ type codeInput struct {
 func (s *session) runCode(ctx context.Context, g *clientconn.Guest, in codeInput, out *result) error {
 	ctx, cancel := withTimeout(ctx, in.Timeout)
 	defer cancel()
-	base, err := s.cn.PortURL(ctx, g.Sandbox.ID, interpreterPort)
+	base, err := s.cn.PortURL(ctx, g.Sandbox.ID, types.InterpreterPort)
 	if err != nil {
 		return err
 	}

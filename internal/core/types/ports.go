@@ -11,6 +11,16 @@ import (
 // AgentPort is the port of the guest agent in each sandbox.
 const AgentPort = 49983
 
+// InterpreterPort is the port of the code interpreter in each sandbox.
+const InterpreterPort = 49999
+
+// PrivilegedPorts returns the guest's ports whose servers run code for whoever has the guest agent's token. Forks, snapshots and former
+// nodes know that token, so only a proxy may reach these ports, and it passes on no token that it has not verified.
+func PrivilegedPorts() []uint16 { return []uint16{AgentPort, InterpreterPort} }
+
+// IsPrivilegedPort reports whether a port is one of PrivilegedPorts.
+func IsPrivilegedPort(port uint16) bool { return slices.Contains(PrivilegedPorts(), port) }
+
 // Ports configures how the proxy reaches a sandbox's ports, except AgentPort. Values are comparable.
 type Ports struct {
 	// Closed means that a request needs the sandbox's traffic token.

@@ -15,8 +15,8 @@ type Route struct {
 	Secure bool
 	// AutoResume means that a request resumes the sandbox if it is paused.
 	AutoResume bool
-	// Ports configures how its ports are reached. Traffic is set if the ports are closed. Access is set if the proxy must verify the access
-	// token, to resume the sandbox or to exchange the token. SetTokenSums fills in both.
+	// Ports configures how its ports are reached. Traffic is set if the ports are closed. Access is set if the sandbox is secure.
+	// SetTokenSums fills in both.
 	Ports           Ports
 	Traffic, Access TokenSum
 	// Agent is the guest agent's token, if it differs from the clients' token. Proxies substitute it for the clients' token.
@@ -42,7 +42,7 @@ func (r *Route) SetTokenSums(secret []byte) {
 	if r.Ports.Closed {
 		r.Traffic = SumOf(TrafficToken(secret, r.ID))
 	}
-	if r.Secure && (r.AutoResume || r.Agent != "") {
+	if r.Secure {
 		r.Access = SumOf(AccessToken(secret, r.ID))
 	}
 }

@@ -114,7 +114,7 @@ func (r ruleSet) filterInput() [][]expr.Any {
 	if !r.egress {
 		return nil
 	}
-	toFilter := addressIs(16, r.plan.filter().DNS.Addr())
+	toFilter := destinationIs(r.plan.filter().DNS.Addr())
 	return [][]expr.Any{
 		rule(toFilter, iif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictDrop)),
 		rule(toFilter, protocolIs(unix.IPPROTO_UDP), rate(setQueryRate, queryRate, true), verdict(expr.VerdictDrop)), // all guests share the socket

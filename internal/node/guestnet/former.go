@@ -75,7 +75,7 @@ func (r ruleSet) formerChain() chain {
 	out := chain{name: chainFormer}
 	for i, a := range r.former {
 		current := netip.AddrPortFrom(r.resolvers[i%len(r.resolvers)], 53)
-		out.rules = append(out.rules, rule(addressIs(16, a), ruled(), redirect(r.plan.filter().DNS)), rule(addressIs(16, a), redirect(current)))
+		out.rules = append(out.rules, rule(destinationIs(a), ruled(), redirect(r.plan.filter().DNS)), rule(destinationIs(a), redirect(current)))
 	}
 	return out
 }

@@ -17,7 +17,7 @@ func (m *Manager) SetHTTPProxy(addresses []netip.AddrPort) error {
 // httpProxyRules returns a rule with the verdict for each of the proxy's addresses.
 func (r ruleSet) httpProxyRules(kind expr.VerdictKind, when ...[]expr.Any) (out [][]expr.Any) {
 	for _, at := range r.httpProxy {
-		out = append(out, rule(rule(when...), addressIs(16, at.Addr()), toPort(unix.IPPROTO_TCP, at.Port()), verdict(kind)))
+		out = append(out, rule(rule(when...), destinationIs(at.Addr()), toPort(unix.IPPROTO_TCP, at.Port()), verdict(kind)))
 	}
 	return out
 }

@@ -56,13 +56,12 @@ func (r ruleSet) overlayRules() overlayRules {
 	drop, accept := verdict(expr.VerdictDrop), verdict(expr.VerdictAccept)
 	startedAt := r.beganInOverlay()
 	out := overlayRules{
-		source: [][]expr.Any{
-			rule(tunnel, ipv4(expr.CmpOpEq), connectsToAgent(), sameNetwork(), drop),
+		source: append(dropPrivileged(tunnel, ipv4(expr.CmpOpEq), sameNetwork()),
 			rule(tunnel, ipv4(expr.CmpOpEq), destination(setAsleep), opensConnection(), drop),
 			rule(tunnel, ipv4(expr.CmpOpEq), sameNetwork(), accept),
 			rule(tunnel, ipv4(expr.CmpOpEq), fromExposedHost(), accept),
 			rule(tunnel, drop),
-		},
+		),
 		input: [][]expr.Any{
 			rule(tunnel, ctState(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept), // responses to this host's own processes
 			rule(tunnel, drop),
@@ -80,7 +79,7 @@ func (r ruleSet) overlayRules() overlayRules {
 	}
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 		// Only the DNAT in "inward" leads here: the address is in the overlay but belongs to no member.
-		out.input = append(out.input, rule(iif(expr.CmpOpEq, r.plan.own()), addressIs(16, r.overlay.Resolver), toPort(protocol, 53), accept))
+		out.input = append(out.input, rule(iif(expr.CmpOpEq, r.plan.own()), destinationIs(r.overlay.Resolver), toPort(protocol, 53), accept))
 	}
 	return out
 }
@@ -110,23 +109,29 @@ func (r ruleSet) guarded() [][]expr.Any {
 	if !r.overlay.Range.IsValid() {
 		return nil
 	}
-	return [][]expr.Any{
-		rule(r.toOverlay(), connectsToAgent(), verdict(expr.VerdictDrop)),
+	return append(dropPrivileged(r.toOverlay()),
 		rule(destination(setAsleep), sameNetwork(), opensConnection(), record(setWanted), verdict(expr.VerdictDrop)),
 		rule(destination(setAsleep), sameNetwork(), protocolIs(unix.IPPROTO_UDP), record(setWanted)),
 		rule(destination(setAsleep), sameNetwork(), mapped(16, setInward), verdict(expr.VerdictAccept)), // a starting member gets its replies
 		rule(destination(setAsleep), verdict(expr.VerdictDrop)),
 		rule(r.toOverlay(), sameNetwork(), verdict(expr.VerdictAccept)),
 		rule(r.toOverlay(), verdict(expr.VerdictDrop)),
-	}
+	)
 }
 
-// connectsToAgent matches the first packet of a TCP connection to the guest agent's port. The agent accepts its own token, which
-// copies of the sandbox may know, so only a proxy may reach it.
-func connectsToAgent() []expr.Any {
+// dropPrivileged returns rules that drop the matching connections to the guests' privileged ports.
+func dropPrivileged(when ...[]expr.Any) (out [][]expr.Any) {
+	for _, port := range types.PrivilegedPorts() {
+		out = append(out, rule(connectsTo(port), rule(when...), verdict(expr.VerdictDrop)))
+	}
+	return out
+}
+
+// connectsTo matches the first packet of a TCP connection to a port.
+func connectsTo(port uint16) []expr.Any {
 	return append(opensConnection(),
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(types.AgentPort)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(port)},
 	)
 }
 
@@ -201,9 +206,9 @@ func within(p netip.Prefix) []expr.Any {
 	}
 }
 
-func addressIs(offset uint32, a netip.Addr) []expr.Any {
+func destinationIs(a netip.Addr) []expr.Any {
 	return slices.Concat(ipv4(expr.CmpOpEq), []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: a.AsSlice()},
 	})
 }

@@ -173,11 +173,13 @@ func TestAgentPortIsClosedInNetworks(t *testing.T) {
 	l := newLab(t)
 	m := l.overlay()
 	a, b := l.joined(m, "a", "10.176.1.2", "x"), l.joined(m, "b", "10.176.1.3", "x")
-	var agent netip.AddrPort
-	must(t, l.enter(b, func() (err error) {
-		agent, err = l.serve(netip.AddrPortFrom(b.GuestAddr, types.AgentPort).String())
-		return err
-	}))
 	l.wantReach(a, port("10.176.1.3", l.serveGuest(b)), "10.176.1.2")
-	l.wantNoReach(a, port("10.176.1.3", agent))
+	for _, privileged := range types.PrivilegedPorts() {
+		var server netip.AddrPort
+		must(t, l.enter(b, func() (err error) {
+			server, err = l.serve(netip.AddrPortFrom(b.GuestAddr, privileged).String())
+			return err
+		}))
+		l.wantNoReach(a, port("10.176.1.3", server))
+	}
 }
