@@ -34,21 +34,21 @@ func (s *Store) composedDir() string { return filepath.Join(s.cfg.Dir, "composed
 // report may be nil, and cancellation works as in Build. Errors: ErrNotFound if the base or a layer is not in the store, ErrInvalid for
 // layers that do not apply or exceed the limits, ErrExhausted for a full disk.
 func (s *Store) Compose(ctx context.Context, base string, layers []string, report func(Progress)) (Image, error) {
-	return s.composeCached(ctx, base, layers, false, report)
+	return s.composeCached(ctx, base, layers, "", report)
 }
 
-// ComposeFinal is Compose for the result of a build. It also extends the permissions of a template to the files of the layers.
-func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, report func(Progress)) (Image, error) {
-	return s.composeCached(ctx, base, layers, true, report)
+// ComposeFinal is Compose for the result of a project's build. It also extends the permissions of a template to the files of the layers.
+func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, project string, report func(Progress)) (Image, error) {
+	return s.composeCached(ctx, base, layers, project, report)
 }
 
-func (s *Store) composeCached(ctx context.Context, base string, layers []string, final bool, report func(Progress)) (Image, error) {
+func (s *Store) composeCached(ctx context.Context, base string, layers []string, project string, report func(Progress)) (Image, error) {
 	under, err := s.Get(ctx, base)
 	if err != nil || len(layers) == 0 {
 		return under, err
 	}
 	key := hashText(append([]string{"compose", composeRules, base}, layers...)...)
-	if final {
+	if project != "" {
 		key = hashText("final", key)
 	}
 	if img, ok := s.composed(ctx, key); ok {
@@ -56,7 +56,7 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 		return img, nil
 	}
 	built, err := s.builds.once(ctx, "compose "+key, report, func(ctx context.Context, report func(Progress)) (Built, error) {
-		img, err := s.compose(ctx, under, layers, final, report)
+		img, err := s.compose(ctx, under, layers, project, report)
 		if err == nil {
 			err = s.writeComposeRecord(filepath.Join(s.composedDir(), key), img.Digest)
 		}
@@ -98,7 +98,7 @@ func (s *Store) writeComposeRecord(path, digest string) error {
 	return s.replace(path, data)
 }
 
-func (s *Store) compose(ctx context.Context, base Image, layers []string, final bool, report func(Progress)) (img Image, err error) {
+func (s *Store) compose(ctx context.Context, base Image, layers []string, project string, report func(Progress)) (img Image, err error) {
 	if len(layers) > maxLayers {
 		return Image{}, errdefs.Invalidf("%d layers; at most %d are allowed", len(layers), maxLayers)
 	}
@@ -108,7 +108,7 @@ func (s *Store) compose(ctx context.Context, base Image, layers []string, final 
 	}
 	b := &build{store: s, report: report, work: work, image: Built{Image: Image{
 		GuestDigest: base.GuestDigest, CreatedAt: time.Now().UTC(), Base: base.Digest, Layers: slices.Clone(layers),
-		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers,
+		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Project: project,
 	}}}
 	defer func() { err = errors.Join(err, b.close()) }()
 	report(Progress{Step: "unpack", Message: fmt.Sprintf("%d layers on top of %s", len(layers), base.Digest)})
@@ -126,7 +126,7 @@ func (s *Store) compose(ctx context.Context, base Image, layers []string, final 
 	if err := given.restore(b.tree); err != nil {
 		return Image{}, fmt.Errorf("finalize the image: %w", err)
 	}
-	if final {
+	if project != "" {
 		grantAccess(b.tree)
 	}
 	if err := b.pack(ctx); err != nil {

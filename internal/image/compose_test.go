@@ -413,13 +413,13 @@ func TestPrune(t *testing.T) {
 		}
 	}
 	prune()
-	have("all is needed or new", 0, 1, 2, 3, 4)
+	have("only the image refers to one", 1, 2, 3, 4)
 	s.fresh[layers[3]] = time.Now().Add(-2 * freshFor)
 	s.fresh[layers[4]] = time.Now().Add(-2 * freshFor)
 	prune(layers[4])
-	have("one is old and needed by nothing", 0, 1, 2, 4)
+	have("one is old and needed by nothing", 1, 2, 4)
 	prune()
-	have("none is in use", 0, 1, 2)
+	have("none is in use", 1, 2)
 	if err := s.Remove(t.Context(), img.Digest); err != nil {
 		t.Fatal(err)
 	}
@@ -461,5 +461,26 @@ func TestChooseSteps(t *testing.T) {
 	}
 	if keep, drop := chooseSteps(many, 0, cost); len(keep) != maxSteps || len(drop) != 2 || !drop[1].used.Equal(at(0)) {
 		t.Errorf("kept %d, dropped %d", len(keep), len(drop))
+	}
+}
+
+// No quota counts the layers of a template, which can be much larger than its image.
+func TestLayersOfImagesAreEvicted(t *testing.T) {
+	for name, limit := range map[string]func(*Config){
+		"cache limit":   func(c *Config) { c.CacheBytes = 1 },
+		"disk pressure": func(c *Config) { c.DiskPressure = func() string { return "full" } },
+	} {
+		s := newStore(t, nil)
+		img := composed(t, s)
+		limit(&s.cfg)
+		if err := errors.Join(s.PutStep(stepKey(1), img.Layers[0]), s.Prune(t.Context(), nil)); err != nil {
+			t.Fatal(err)
+		}
+		if s.hasLayer(img.Layers[0]) || s.hasLayer(img.Layers[1]) {
+			t.Errorf("%s: the image's layers remain", name)
+		}
+		if err := s.Push(t.Context(), pushRequest(img.Digest, "oci:"+t.TempDir()+"/layout"), nil); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

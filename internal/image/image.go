@@ -119,6 +119,8 @@ type Image struct {
 	// Base and Layers, lowest first, are the inputs of a composed image. Both are empty for an image built from a source.
 	Base   string   `json:"base,omitempty"`
 	Layers []string `json:"layers,omitempty"`
+	// Project is the name of the project that built Layers. It is empty for an intermediate image, and in records from before 0.4.
+	Project string `json:"project,omitempty"`
 	// Root is the image at the bottom of a chain of composed images. It is empty if that is Base, and in records from before 0.3.
 	Root string `json:"root,omitempty"`
 	// SourceLayers are the lowest layers of the container image that this image, or its root, was built from. The store does not have them.

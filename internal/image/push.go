@@ -44,6 +44,8 @@ const rootFSRules = "2"
 type PushRequest struct {
 	// Digest of an image in the store.
 	Digest string
+	// Project is the name of the project that pushes it.
+	Project string
 	// Destination is a registry reference (optionally prefixed with "docker://"), "oci:PATH" (a layout directory, or a tar of one if PATH
 	// has the suffix ".tar") or "docker-archive:PATH". Paths must be absolute, and their parent must exist. An existing archive is
 	// replaced. In an existing layout, the index is replaced and existing blobs are reused.
@@ -79,7 +81,7 @@ type pushing struct {
 }
 
 // Push writes an image and its runtime configuration to a registry or a file. A composed image is pushed as one base layer plus its own
-// layers, or as a single layer if its inputs are no longer in the store. The same image and request give the same manifest. Blobs that the
+// layers, or as a single layer if parts rules those out. The same image and request give the same manifest. Blobs that the
 // destination already has are skipped. report may be nil and is called from one goroutine at a time. Requests get three attempts after
 // temporary failures. Errors: ErrNotFound for the image, ErrInvalid for the request, ErrDenied, ErrUnavailable, ErrExhausted for a full
 // disk.
@@ -139,7 +141,7 @@ func parseDestination(r PushRequest) (Source, error) {
 
 // open opens the layers of the image.
 func (p *pushing) open(ctx context.Context) error {
-	root, layers := p.store.parts(ctx, p.image)
+	root, layers := p.store.parts(ctx, p.image, p.request.Project)
 	path, err := p.store.Path(root)
 	if err != nil {
 		return err
@@ -159,19 +161,6 @@ func (p *pushing) open(ctx context.Context) error {
 		p.layers = append(p.layers, &pushLayer{push: p, ctx: ctx, from: digest, file: f})
 	}
 	return nil
-}
-
-// parts returns the lowest available base image and all layers on top of it.
-func (s *Store) parts(ctx context.Context, img Image) (root string, layers []string) {
-	for img.Base != "" {
-		base, err := s.Get(ctx, img.Base)
-		if err != nil || slices.ContainsFunc(img.Layers, func(l string) bool { return !s.hasLayer(l) }) {
-			break
-		}
-		layers = append(slices.Clone(img.Layers), layers...)
-		img = base
-	}
-	return img.Digest, layers
 }
 
 func (p *pushing) send(ctx context.Context) error {

@@ -124,9 +124,9 @@ type cachedStep struct {
 	used       time.Time
 }
 
-// Prune deletes layers that no image or cached step refers to. It evicts the least recently used steps beyond the cache's limits: 10,000
-// steps, and Config.CacheBytes of layers that no image uses. It spares the layers and images in inUse, which running builds need, and
-// unreferenced layers less than an hour old.
+// Prune deletes layers that no cached step refers to. An image does not need the layers that it was composed from. Prune evicts the least
+// recently used steps beyond the cache's limits: 10,000 steps, and Config.CacheBytes of layers. It spares the layers in inUse, which running
+// builds need, and unreferenced layers less than an hour old.
 func (s *Store) Prune(ctx context.Context, inUse []string) error {
 	s.countPrunes(1)
 	defer s.countPrunes(-1)
@@ -143,19 +143,9 @@ func (s *Store) countPrunes(n int) {
 }
 
 func (s *Store) prune(ctx context.Context, inUse []string) error {
-	images, err := s.List(ctx)
-	if err != nil {
-		return err
-	}
 	needed := map[string]bool{}
 	for _, digest := range inUse {
 		needed[digest] = true
-	}
-	for _, img := range images {
-		needed[img.Digest] = true
-		for _, layer := range img.Layers {
-			needed[layer] = true
-		}
 	}
 	steps, err := s.steps(ctx)
 	if err != nil {

@@ -73,7 +73,7 @@ func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ 
 	return f.add(name), nil
 }
 
-func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, report func(image.Progress)) (image.Image, error) {
+func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, _ string, report func(image.Progress)) (image.Image, error) {
 	return f.Compose(ctx, base, layers, report)
 }
 

@@ -27,6 +27,7 @@ func (a *Agent) reconcile(ctx context.Context) error {
 		case <-timer.C:
 		}
 		a.syncClock(ctx)
+		a.ReleaseBases(func() bool { return a.cfg.DiskPressure() != "" })
 		at := now()
 		actions, next := reconcile.Plan(a.observe(at), at)
 		for _, act := range actions {

@@ -17,6 +17,8 @@ const (
 	// baseTTL is how long a pulled base image is reused for builds with the same source.
 	baseTTL  = 24 * time.Hour
 	maxBases = 16
+	// minBaseAge gives the build that has pulled an image the time to pin it.
+	minBaseAge = time.Minute
 )
 
 // cachedBase is the base image of an earlier build. It is pinned so that it is not deleted.
@@ -55,6 +57,22 @@ func (b *Builder) setBase(key string, f cachedBase) {
 		drop(oldest)
 	}
 	b.bases[key] = f
+}
+
+// ReleaseBases unpins the base images that have expired, or all of them if full returns true. Running builds have their own pins.
+func (b *Builder) ReleaseBases(full func() bool) {
+	b.mu.Lock()
+	cached := len(b.bases) > 0
+	b.mu.Unlock()
+	all := cached && full()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for key, f := range b.bases {
+		if age := time.Since(f.at); age >= baseTTL || all && age >= minBaseAge {
+			delete(b.bases, key)
+			b.holds.Release(f.Digest)
+		}
+	}
 }
 
 // baseKey returns the cache key of a request's image, or "" if the source is a file, which can change at any time. The key includes
@@ -106,7 +124,7 @@ func (b *Builder) unpinAll(ctx context.Context, o *buildSpec) {
 	b.PruneLayers(ctx)
 }
 
-// PruneLayers deletes the layers that no image, cached step or running build needs.
+// PruneLayers deletes the layers that no cached step or running build needs.
 func (b *Builder) PruneLayers(ctx context.Context) {
 	if err := b.images.Prune(ctx, b.holds.all()); err != nil && ctx.Err() == nil {
 		b.log.WarnContext(ctx, "build layers not pruned", slog.Any("err", err))

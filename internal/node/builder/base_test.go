@@ -2,6 +2,7 @@ package builder
 
 import (
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/image"
 )
@@ -25,5 +26,17 @@ func TestBaseCacheIsPerCaller(t *testing.T) {
 	}
 	if seen[baseKey(request("course", tenant))] != "key of another project" {
 		t.Error("equal requests have different cache keys")
+	}
+}
+
+func TestBasesAreUnpinned(t *testing.T) {
+	b := New(Config{}, Deps{Holds: &Holds{}})
+	for digest, age := range map[string]time.Duration{"expired": baseTTL, "fresh": time.Hour} {
+		b.setBase(digest, cachedBase{Built: image.Built{Image: image.Image{Digest: digest}}, at: time.Now().Add(-age)})
+	}
+	for _, full := range []bool{false, true} {
+		if b.ReleaseBases(func() bool { return full }); b.holds.Held("expired") || b.holds.Held("fresh") == full {
+			t.Errorf("full disk %t: %v are pinned", full, b.holds.all())
+		}
 	}
 }

@@ -25,7 +25,7 @@ func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 	g := wire.GuestFromWire(req.GetGuest())
 	output := req.GetConfig()
 	r := image.PushRequest{
-		Digest: req.GetImageDigest(), Destination: req.GetDestination(),
+		Digest: req.GetImageDigest(), Destination: req.GetDestination(), Project: types.Project(req.GetProject()).String(),
 		Username: req.GetRegistryUsername(), Password: req.GetRegistryPassword(), Restrictions: askerOf(req.GetAskedBy()),
 		Env: g.Env, User: g.User, WorkDir: g.WorkDir,
 		Entrypoint: output.GetEntrypoint(), Cmd: output.GetCmd(), Labels: output.GetLabels(), StartCommand: req.GetStartCommand(), ReadyCommand: req.GetReadyCommand(),

@@ -284,15 +284,15 @@ func (r *run) exitCause(ctx context.Context, err error) error {
 }
 
 // compose returns the image of the base with layers on top.
-func (r *run) compose(ctx context.Context, layers []string) (image.Image, error) {
+func (r *run) compose(ctx context.Context, layers []string) (im image.Image, err error) {
 	if len(layers) == 0 {
 		return r.base, nil
 	}
-	compose := r.images.Compose
 	if r.final {
-		compose = r.images.ComposeFinal
+		im, err = r.images.ComposeFinal(ctx, r.base.Digest, layers, types.Project(r.spec.cache).String(), r.bd.report)
+	} else {
+		im, err = r.images.Compose(ctx, r.base.Digest, layers, r.bd.report)
 	}
-	im, err := compose(ctx, r.base.Digest, layers, r.bd.report)
 	if err != nil {
 		return im, err
 	}

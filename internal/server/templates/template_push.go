@@ -84,7 +84,7 @@ func (c *Manager) PushTemplate(ctx context.Context, req PushRequest) (types.Temp
 	if err := c.pushFrom(ctx, holder, req, &agentv1.PushRequest{
 		BuildId: id, TemplateId: string(t.ID), ImageDigest: b.ImageDigest, Guest: wire.GuestToWire(b.Guest),
 		StartCommand: b.StartCommand, ReadyCommand: b.ReadyCommand, Resources: wire.ResourcesToWire(b.Resources),
-		Config: wire.ConfigToWire(&b),
+		Config: wire.ConfigToWire(&b), Project: string(types.ScopeOf(ctx).Project()),
 	}); err != nil {
 		c.Builds.end(id)
 		return none(fmt.Errorf("push template %q: %w", req.Template, err))

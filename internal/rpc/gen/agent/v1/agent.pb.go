@@ -4098,7 +4098,9 @@ type PushRequest struct {
 	Resources        *Resources     `protobuf:"bytes,10,opt,name=resources,proto3" json:"resources,omitempty"`
 	Config           *ImageConfig   `protobuf:"bytes,11,opt,name=config,proto3" json:"config,omitempty"`
 	// The caller's key role, or "root". A server without roles sends none, and then no restrictions apply.
-	AskedBy       string `protobuf:"bytes,12,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
+	AskedBy string `protobuf:"bytes,12,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
+	// The caller's project; empty for "default". The node flattens the layers that another project built.
+	Project       string `protobuf:"bytes,13,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4213,6 +4215,13 @@ func (x *PushRequest) GetConfig() *ImageConfig {
 func (x *PushRequest) GetAskedBy() string {
 	if x != nil {
 		return x.AskedBy
+	}
+	return ""
+}
+
+func (x *PushRequest) GetProject() string {
+	if x != nil {
+		return x.Project
 	}
 	return ""
 }
@@ -8333,7 +8342,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"C\n" +
 	"\x0fPutFileResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1a\n" +
-	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\xde\x03\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\xf8\x03\n" +
 	"\vPushRequest\x12\x19\n" +
 	"\bbuild_id\x18\x01 \x01(\tR\abuildId\x12\x1f\n" +
 	"\vtemplate_id\x18\x02 \x01(\tR\n" +
@@ -8348,7 +8357,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tresources\x18\n" +
 	" \x01(\v2\x13.agent.v1.ResourcesR\tresources\x12-\n" +
 	"\x06config\x18\v \x01(\v2\x15.agent.v1.ImageConfigR\x06config\x12\x19\n" +
-	"\basked_by\x18\f \x01(\tR\aaskedBy\"\x0e\n" +
+	"\basked_by\x18\f \x01(\tR\aaskedBy\x12\x18\n" +
+	"\aproject\x18\r \x01(\tR\aproject\"\x0e\n" +
 	"\fPushResponse\"\xcd\x01\n" +
 	"\vImageConfig\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1e\n" +
