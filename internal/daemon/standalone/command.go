@@ -46,13 +46,18 @@ type ownCommands struct {
 // permitted lists the allowed commands. All others are rejected.
 type permitted interface {
 	reads
+	settings
 	Create(context.Context, *agentv1.CreateRequest) (*agentv1.CreateResponse, error)
 	Kill(context.Context, *agentv1.KillRequest) (*agentv1.KillResponse, error)
-	SetTimeout(context.Context, *agentv1.SetTimeoutRequest) (*agentv1.SetTimeoutResponse, error)
 	Pause(context.Context, *agentv1.PauseRequest) (*agentv1.PauseResponse, error)
 	Resume(context.Context, *agentv1.ResumeRequest) (*agentv1.ResumeResponse, error)
 	Rollback(context.Context, *agentv1.RollbackRequest) (*agentv1.RollbackResponse, error)
 	CancelBuild(context.Context, *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error)
+}
+
+type settings interface {
+	SetTimeout(context.Context, *agentv1.SetTimeoutRequest) (*agentv1.SetTimeoutResponse, error)
+	SetEgress(context.Context, *agentv1.SetEgressRequest) (*agentv1.SetEgressResponse, error)
 }
 
 type reads interface {

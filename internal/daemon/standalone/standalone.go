@@ -139,6 +139,7 @@ func (a *Node) activate(ctx context.Context, secret []byte) error {
 	next := &controlPlane{Server: ctl, handler: api.New(api.Config{Server: ctl, Auth: noKeys{}, Log: a.cfg.Log}), proxy: px}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	next.Cluster.Ceilings.Replace(a.store.ceilings())
 	a.current = next
 	if a.run != nil {
 		a.run(next)
@@ -267,12 +268,20 @@ func (a *Node) refreshOnce(ctx context.Context) error {
 		}
 		all = append(all, t)
 	}
-	if err := a.store.replace(resp.GetVersion(), all); err != nil {
+	var ceilings map[string]*types.EgressCeiling
+	if len(resp.GetCeilings()) == 0 { // the server runs an earlier version
+		ceilings = a.store.ceilings()
+	} else if err := json.Unmarshal(resp.GetCeilings(), &ceilings); err != nil {
+		return fmt.Errorf("read the outbound ceilings: %w", err)
+	}
+	if err := a.store.replace(resp.GetVersion(), all, ceilings); err != nil {
 		return err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.stale = true
+	if a.stale = true; a.current != nil {
+		a.current.Cluster.Ceilings.Replace(ceilings)
+	}
 	return nil
 }
 

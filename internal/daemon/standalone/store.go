@@ -19,7 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 )
 
-// store is a stand-in for the cluster store. It has only the templates, cached in a file. It is safe for concurrent use.
+// store is a stand-in for the cluster store. It has only the templates and the outbound ceilings, cached in a file. It is safe for concurrent use.
 type store struct {
 	path string
 	// self returns the host's cluster membership.
@@ -44,6 +44,8 @@ type copied struct {
 type templateFile struct {
 	Version   string           `json:"version"`
 	Templates []types.Template `json:"templates"`
+	// Ceilings are by project name. They are nil in a file from before 0.4.
+	Ceilings map[string]*types.EgressCeiling `json:"ceilings"`
 }
 
 func newStore(path string, self func() cluster.Membership) *store {
@@ -70,6 +72,9 @@ func (s *store) load() error {
 	if json.Unmarshal(text, &kept) != nil {
 		return nil
 	}
+	if kept.Ceilings == nil { // the version that wrote the file may have ignored them
+		kept.Version = ""
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held = kept
@@ -82,14 +87,20 @@ func (s *store) version() string {
 	return s.held.Version
 }
 
+func (s *store) ceilings() map[string]*types.EgressCeiling {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.held.Ceilings
+}
+
 // replace stores the server's templates. It omits builds that are not ready, because no sandbox can start from them.
-func (s *store) replace(version string, all []types.Template) error {
+func (s *store) replace(version string, all []types.Template, ceilings map[string]*types.EgressCeiling) error {
 	for i := range all {
 		all[i].Builds = slices.DeleteFunc(slices.Clone(all[i].Builds), func(b types.Build) bool { return b.State != types.BuildReady })
 	}
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	return s.save(templateFile{Version: version, Templates: all})
+	return s.save(templateFile{Version: version, Templates: all, Ceilings: ceilings})
 }
 
 // save writes the cache file. It requires writing.

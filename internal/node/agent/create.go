@@ -137,8 +137,7 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 		return nil, "", err
 	}
 	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater()) && !o.from.MustCopyFor(o.project) && !o.startsServices()
-	// Warm sandboxes have internet access, so a restricted create must not cause warm copies of another sandbox's processes.
-	if usesWarm && (o.internet || o.from.SandboxID == "") {
+	if usesWarm {
 		cr.pools.demand(o)
 	}
 	for usesWarm && ctx.Err() == nil {
@@ -179,12 +178,8 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, cr.cfg.ClaimTimeout)
 	defer cancel()
-	if !o.internet || o.address != "" {
-		if err := cr.guests.network.SetPolicy(ctx, in.id, policyOf(&r)); err != nil {
-			return err
-		}
-	}
-	side, sideCtx := errgroup.WithContext(ctx) // initializing the guest agent does not depend on the volumes
+	side, sideCtx := errgroup.WithContext(ctx) // initializing the guest agent depends on neither the network policy nor the volumes
+	side.Go(func() error { return cr.guests.network.SetPolicy(ctx, in.id, policyOf(&r)) })
 	side.Go(func() error { return cr.guests.mountVolumes(sideCtx, in) })
 	side.Go(func() error { return cr.guests.initGuest(sideCtx, in, in.takeGuest()) })
 	if err := side.Wait(); err != nil {

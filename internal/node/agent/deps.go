@@ -82,7 +82,8 @@ func toAttachment(id types.SandboxID, n *journal.Network) guestnet.Attachment {
 	return guestnet.Attachment{SandboxID: id, NetNS: n.NetNS, Link: n.Link, GuestAddr: n.GuestAddr, Gateway: n.Gateway}
 }
 
+// policyOf returns the policy with which a guest starts or continues. That of a warm sandbox allows nothing, because it has no rules yet.
 func policyOf(r *journal.Record) guestnet.Policy {
 	member, _ := r.Membership()
-	return guestnet.Policy{AllowInternet: r.AllowInternet || r.Warm, Rules: r.Egress, Member: member}
+	return guestnet.Policy{AllowInternet: r.AllowInternet, Rules: r.Egress, Member: member}
 }

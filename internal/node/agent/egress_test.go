@@ -81,26 +81,25 @@ func TestClaimAppliesRules(t *testing.T) {
 	})
 }
 
-// TestRestrictedCopiesAreNotPrestarted checks that the processes in a snapshot do not run in the warm pool, which has internet access,
-// because of creates that restrict it.
-func TestRestrictedCopiesAreNotPrestarted(t *testing.T) {
+// The processes of a snapshot run in the warm pool before any rules are known.
+func TestWarmCopiesAreClosedUntilClaimed(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		m.cfg.WarmMin, m.cfg.WarmMax = 2, 4
 		n := m.boot()
-		_, err := n.save(n.create(withRules), "snap-1", kindMemory)
+		_, err := n.save(n.create(), "snap-1", kindMemory)
 		m.check(err)
-		prestarted := func(change ...func(*agentv1.CreateRequest)) bool {
-			for range 5 {
-				n.create(append(change, from("snap-1"))...)
+		for range 5 {
+			n.create(from("snap-1"))
+		}
+		advanceClock(2 * time.Second)
+		warm := n.instancesWarm()
+		for _, id := range warm {
+			if p := m.net.policy(id); p.AllowInternet || p.Rules != nil {
+				m.t.Errorf("policy of a warm sandbox: %+v", p)
 			}
-			advanceClock(2 * time.Second)
-			return n.warmFrom("snap-1") > 0
 		}
-		if prestarted(withRules) {
-			m.t.Error("creates with rules have filled a pool")
-		}
-		if !prestarted() {
-			m.t.Error("creates without rules have not filled a pool")
+		if id := n.create(from("snap-1")); !slices.Contains(warm, id) || !m.net.policy(id).AllowInternet {
+			m.t.Errorf("claimed %s of %v, with policy %+v", id, warm, m.net.policy(id))
 		}
 	})
 }

@@ -357,7 +357,7 @@ func TestWarmSandboxPolicyAndVisibility(t *testing.T) {
 		n.create()
 		n.eventually("the pool is filled", func() bool { ready, _ := n.pools.Count(); return ready == 1 })
 		for _, in := range n.instances() {
-			if r := in.record(); r.Warm && m.net.policy(in.id) != (guestnet.Policy{AllowInternet: true}) {
+			if r := in.record(); r.Warm && m.net.policy(in.id) != (guestnet.Policy{}) {
 				t.Errorf("policy of a warm sandbox: %+v", m.net.policy(in.id))
 			} else if r.Warm && n.state(in.id) != fmt.Sprintf("sandbox %s is not on node %s", in.id, n.node) {
 				t.Errorf("a warm sandbox is visible through Get: %s", n.state(in.id))

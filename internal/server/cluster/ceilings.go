@@ -18,3 +18,24 @@ func (cs *Ceilings) Of(p types.Project) *types.EgressCeiling {
 
 // Set replaces a project's ceiling.
 func (cs *Ceilings) Set(p types.Project, c *types.EgressCeiling) { cs.byProject.Store(p, c) }
+
+// All returns the ceilings by project name.
+func (cs *Ceilings) All() map[string]*types.EgressCeiling {
+	all := make(map[string]*types.EgressCeiling)
+	for key := range cs.byProject.Range {
+		p, _ := key.(types.Project)
+		if c := cs.Of(p); c != nil {
+			all[p.String()] = c
+		}
+	}
+	return all
+}
+
+// Replace replaces all ceilings with a result of All.
+func (cs *Ceilings) Replace(all map[string]*types.EgressCeiling) {
+	for _, names := range []map[string]*types.EgressCeiling{all, cs.All()} {
+		for name := range names {
+			cs.Set(types.ParseProject(name), all[name])
+		}
+	}
+}

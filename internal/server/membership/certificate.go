@@ -269,7 +269,7 @@ func (ms *Manager) Run(ctx context.Context) {
 	}
 }
 
-// Templates returns the templates from which the calling node can start sandboxes without the server.
+// Templates returns the templates from which the calling node can start sandboxes without the server, and the ceilings that bind them.
 func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error) {
 	m, err := ms.caller(ctx)
 	if err != nil {
@@ -283,7 +283,11 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 		return nil, wire.ToConnectError(fmt.Errorf("list templates for %s: %w", m, err))
 	}
 	resp := &clusterv1.TemplatesResponse{}
+	if resp.Ceilings, err = json.Marshal(ms.cluster.Ceilings.All()); err != nil {
+		return nil, wire.ToConnectError(fmt.Errorf("encode outbound ceilings: %w", err))
+	}
 	sum := sha256.New()
+	_, _ = sum.Write(resp.GetCeilings()) // never fails
 	for _, t := range startable(all, ms.cluster.Nodes.Images(types.NodeID(m.ID))) {
 		text, err := json.Marshal(t)
 		if err != nil {

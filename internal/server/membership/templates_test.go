@@ -62,3 +62,16 @@ func TestTemplates(t *testing.T) {
 		}
 	}
 }
+
+func TestNodesReceiveCeilings(t *testing.T) {
+	c := newJoinCluster(t)
+	ctx := membership.WithMember(t.Context(), types.Member{Role: types.RoleNode, ID: string(c.Node.ID)})
+	before, err := c.Membership.Templates(ctx, &clusterv1.TemplatesRequest{})
+	if err := errors.Join(err, c.Ceilings.Set(t.Context(), "", &types.EgressCeiling{Allow: []string{"a.test"}})); err != nil {
+		t.Fatal(err)
+	}
+	after, err := c.Membership.Templates(ctx, &clusterv1.TemplatesRequest{Version: before.GetVersion()})
+	if got := string(after.GetCeilings()); got != `{"default":{"allow":["a.test"]}}` {
+		t.Errorf("ceilings %s, %v", got, err)
+	}
+}

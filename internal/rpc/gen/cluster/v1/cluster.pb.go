@@ -1288,7 +1288,9 @@ type TemplatesResponse struct {
 	// Nothing has changed since the requested version.
 	Same bool `protobuf:"varint,2,opt,name=same,proto3" json:"same,omitempty"`
 	// JSON of the records.
-	Templates     [][]byte `protobuf:"bytes,3,rep,name=templates,proto3" json:"templates,omitempty"`
+	Templates [][]byte `protobuf:"bytes,3,rep,name=templates,proto3" json:"templates,omitempty"`
+	// JSON of the outbound ceilings, by project name. Servers before 0.4 send none.
+	Ceilings      []byte `protobuf:"bytes,4,opt,name=ceilings,proto3" json:"ceilings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1340,6 +1342,13 @@ func (x *TemplatesResponse) GetSame() bool {
 func (x *TemplatesResponse) GetTemplates() [][]byte {
 	if x != nil {
 		return x.Templates
+	}
+	return nil
+}
+
+func (x *TemplatesResponse) GetCeilings() []byte {
+	if x != nil {
+		return x.Ceilings
 	}
 	return nil
 }
@@ -1450,11 +1459,12 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05force\x18\x01 \x01(\bR\x05force\"\x0f\n" +
 	"\rLeaveResponse\",\n" +
 	"\x10TemplatesRequest\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\tR\aversion\"_\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\"{\n" +
 	"\x11TemplatesResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
 	"\x04same\x18\x02 \x01(\bR\x04same\x12\x1c\n" +
-	"\ttemplates\x18\x03 \x03(\fR\ttemplates*L\n" +
+	"\ttemplates\x18\x03 \x03(\fR\ttemplates\x12\x1a\n" +
+	"\bceilings\x18\x04 \x01(\fR\bceilings*L\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tROLE_NODE\x10\x01\x12\x0e\n" +
