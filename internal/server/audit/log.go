@@ -80,6 +80,8 @@ func Open(ctx context.Context, cfg Config) (*Log, error) {
 			return nil, err
 		}
 		l.out = out
+	} else { // an archive must receive every entry, and no flood can push entries out of it
+		l.queue.floods.dailyBytes = int(cfg.MaxBytes / callerShares)
 	}
 	with := promauto.With(cfg.Metrics)
 	with.NewCounterFunc(prometheus.CounterOpts{

@@ -35,6 +35,7 @@ type queue struct {
 	unknown int64
 	minute  time.Time
 	last    Record
+	floods  floods
 }
 
 func newQueue() queue {
@@ -44,12 +45,14 @@ func newQueue() queue {
 func (q *queue) add(r Record) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.endMinute(r.Time)
 	if r.Anonymous || r.Status == http.StatusUnauthorized {
-		q.endMinute(r.Time)
 		if q.unknown++; q.unknown > maxUnknown {
 			q.last = r
 			return
 		}
+	} else if q.floods.absorb(r) {
+		return
 	}
 	q.put(r)
 }
@@ -102,6 +105,9 @@ func (q *queue) endMinute(now time.Time) {
 			Time: q.last.Time, Client: q.last.Client, Operation: severalRequests, Status: http.StatusUnauthorized, Times: more,
 			Reason: "callers without a valid key; the address is that of the last request",
 		})
+	}
+	for _, r := range q.floods.take(now) {
+		q.put(r)
 	}
 	q.unknown, q.minute = 0, now
 }

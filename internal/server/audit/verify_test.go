@@ -106,6 +106,7 @@ func TestVerifyDetectsMissingFiles(t *testing.T) {
 	cfg := config(t, dir, heads)
 	cfg.MaxBytes = filesKept * 500
 	l, _ := startLog(t, cfg)
+	l.queue.floods.dailyBytes = 0 // one key fills the log
 	const lines = 160
 	for i := range lines {
 		fill(l, i, 1)
