@@ -10,6 +10,8 @@ import (
 const (
 	KeyWorkshop    = LabelPrefix + "workshop"
 	KeyParticipant = LabelPrefix + "participant"
+	// KeySeat marks a sandbox that the server created for a seat. Unlike the other two, clients cannot set it.
+	KeySeat = LabelPrefix + "seat"
 )
 
 // Workshop gives each participant one sandbox or VM until a deadline.

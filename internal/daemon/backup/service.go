@@ -183,7 +183,7 @@ func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, er
 		own = append(own, File{Name: name, CreatedAt: now})
 	}
 	s.noteStored(own[len(own)-1])
-	if !s.cfg.Cluster.Restoring.Load() { // the administrator may still prefer another backup
+	if s.cfg.Cluster.MayDelete(cluster.Automatic(ctx)) == nil { // the administrator may still prefer another backup
 		for _, old := range own[:max(0, len(own)-s.cfg.Keep)] {
 			if removeErr := s.cfg.To.remove(ctx, old.Name); removeErr != nil {
 				err = errors.Join(err, fmt.Errorf("delete an old backup: %w", removeErr))

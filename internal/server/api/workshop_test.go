@@ -157,7 +157,7 @@ func TestEndKillsALostSandboxWithoutAParticipant(t *testing.T) {
 	host, made := newWorkshop(t, c, client.CreateWorkshopRequest{Name: "python", Places: 1, Deadline: time.Now().Add(time.Hour)})
 	box := decode[client.Sandbox](t, host.do("POST", "/v1/sandboxes", "{}"))
 	c.Cluster.Index.Change(types.SandboxID(box.ID), time.Now(), func(e *cluster.Entry) bool {
-		e.Sandbox.Metadata = map[string]string{types.KeyWorkshop: made.ID}
+		e.Sandbox.Metadata = map[string]string{types.KeyWorkshop: made.ID, types.KeySeat: "1"}
 		e.Sandbox.State, e.StateBeforeLoss = types.StateLost, types.StateRunning
 		return true
 	})

@@ -178,7 +178,7 @@ func (m *Manager) send(ctx context.Context, box *types.Sandbox, b *binding) erro
 func (m *Manager) sweep(ctx context.Context, before map[types.SandboxID]bool) map[types.SandboxID]bool {
 	gone := make(map[types.SandboxID]bool)
 	for id := range m.all() {
-		if gone[id] = m.isGone(id); !gone[id] || !before[id] {
+		if gone[id] = m.cluster.IsGone(id); !gone[id] || !before[id] || m.cluster.MayDelete(ctx) != nil {
 			continue
 		}
 		release, ok := m.locks.Try(id)
@@ -193,14 +193,4 @@ func (m *Manager) sweep(ctx context.Context, before map[types.SandboxID]bool) ma
 		}
 	}
 	return gone
-}
-
-// isGone reports whether a sandbox cannot run again. One on an offline node can.
-func (m *Manager) isGone(id types.SandboxID) bool {
-	c := m.cluster
-	if c.Index.Has(id) && !c.Index.IsDeleted(id) || c.Records.Any(id) || c.Restoring.Load() {
-		return false
-	}
-	_, known := c.Nodes.Record(id.Node())
-	return !known || c.Nodes.IsReporting(id.Node())
 }

@@ -149,7 +149,7 @@ func (mg *Migrator) recheck(ctx context.Context, id types.SandboxID, at types.No
 
 // killCopy removes a node's copy of a deleted sandbox, in any state.
 func (mg *Migrator) killCopy(ctx context.Context, id types.SandboxID, at types.NodeID) error {
-	err := mg.sandboxes.KillAt(ctx, at, id)
+	err := mg.sandboxes.KillAt(cluster.Confirmed(ctx), at, id)
 	if errors.Is(err, errdefs.ErrConflict) { // the copy is left over from a move, and only this code resolves it
 		return mg.forgetAt(ctx, id, at, 0)
 	}
@@ -175,7 +175,7 @@ func (mg *Migrator) forgetAt(ctx context.Context, id types.SandboxID, at types.N
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), mg.cluster.Limits.CallDeadline)
 	defer cancel()
-	resp, err := agent.Forget(ctx, &agentv1.ForgetRequest{Id: string(id), Below: below})
+	resp, err := agent.Forget(cluster.Confirmed(ctx), &agentv1.ForgetRequest{Id: string(id), Below: below})
 	if err = wire.FromNode(at, err); err != nil {
 		return err
 	}

@@ -118,8 +118,8 @@ func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (map
 
 // removeObsolete reads the templates after the listing, so a copy's build is missing only if it was deleted.
 func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copies map[string]bool) error {
-	if len(copies) == 0 || mg.cluster.Restoring.Load() {
-		return nil
+	if len(copies) == 0 || mg.cluster.MayDelete(ctx) != nil {
+		return nil //nolint:nilerr // the listing has succeeded
 	}
 	all, err := mg.templates.Records.Templates(ctx)
 	if err != nil {

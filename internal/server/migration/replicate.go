@@ -421,7 +421,7 @@ func (v *copyView) needed() map[string]struct{} {
 func (p *copyPlan) deletions() {
 	for _, id := range p.stored {
 		_, used := p.current[id]
-		if _, writing := p.writing[bucketLock(id)]; used || writing || p.isBucketSeed(id) {
+		if _, writing := p.writing[bucketLock(id)]; used || writing || p.restoring || p.isBucketSeed(id) {
 			continue
 		}
 		if to := p.best(func(*nodeView) bool { return true }); to != nil && !p.add(Job{kind: jobDeleteStored, Node: to.id, checkpoint: id}) {

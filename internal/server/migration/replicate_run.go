@@ -328,7 +328,7 @@ func (mg *Migrator) forgetReplica(ctx context.Context, node types.NodeID, checkp
 	}
 	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
 	defer cancel()
-	if _, err := agent.Forget(ctx, &agentv1.ForgetRequest{Replica: checkpoint}); err != nil {
+	if _, err := agent.Forget(cluster.Confirmed(ctx), &agentv1.ForgetRequest{Replica: checkpoint}); err != nil {
 		return fmt.Errorf("node %s: drop replica %s: %w", node, checkpoint, wire.FromNode(node, err))
 	}
 	mg.Replication.drop(node, checkpoint)

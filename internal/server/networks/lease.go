@@ -98,7 +98,7 @@ func (ns *Manager) reclaim(ctx context.Context, now time.Time) error {
 				n.record.GoneAt = now.UTC()
 			}
 			changed = append(changed, n.record)
-		case !is && now.Sub(n.record.GoneAt) >= leaseGrace && !ns.inUse(n.record.Prefixes):
+		case !is && now.Sub(n.record.GoneAt) >= leaseGrace && !ns.inUse(n.record.Prefixes) && ns.cluster.MayDelete(ctx) == nil:
 			gone = append(gone, n.record)
 		}
 	}

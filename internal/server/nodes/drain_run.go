@@ -170,6 +170,9 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	box, _ := ns.cluster.Index.Get(id) // one that has just ended has no volumes
 	permanent := isPermanent(err) || len(box.Volumes) > 0
 	if d.Force && (late || d.Deadline.IsZero() && permanent) {
+		if !d.StartedAt.Before(ns.cluster.Started) { // an older drain may have been canceled after a backup
+			ctx = cluster.Confirmed(ctx)
+		}
 		if err := ns.sandboxes.Kill(ctx, id); err == nil {
 			ns.drains.change(node, func(g *drainState) { g.ended++; g.left--; delete(g.failed, id) })
 			return

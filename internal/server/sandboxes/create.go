@@ -55,6 +55,8 @@ type CreateRequest struct {
 	Caller         string `json:"-"`
 	// Reserve names the quota that was set aside for the sandbox.
 	Reserve string `json:"-"`
+	// Seat is the value of types.KeySeat, which is ignored in Metadata.
+	Seat string `json:"-"`
 }
 
 // Create starts a sandbox on the best node that accepts it, and returns it running.
@@ -231,7 +233,7 @@ func (c *Manager) createMessage(t types.Template, b types.Build, req CreateReque
 	}
 	msg := &agentv1.CreateRequest{
 		Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
-		Resources: wire.ResourcesToWire(want), Metadata: req.Metadata, Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
+		Resources: wire.ResourcesToWire(want), Metadata: withSeat(req.Metadata, req.Seat), Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
 		CustomSize: want != own, Guest: wire.GuestToWire(b.Guest), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),

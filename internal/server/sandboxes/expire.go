@@ -179,7 +179,7 @@ type Decision struct {
 // use or is being moved.
 func (c *Manager) Expire(ctx context.Context, d Decision) error {
 	return c.runExpiry(ctx, d, func(ctx context.Context, h cluster.Handle) error {
-		_, err := h.Agent.Kill(ctx, &agentv1.KillRequest{Id: string(d.ID), Reason: d.Reason, Generation: d.Generation, TimedOut: true})
+		_, err := h.Agent.Kill(cluster.Confirmed(ctx), &agentv1.KillRequest{Id: string(d.ID), Reason: d.Reason, Generation: d.Generation, TimedOut: true})
 		if err == nil {
 			c.cluster.Tombstone(d.ID, d.Reason)
 			c.cluster.Orphans.Ended(d.ID)

@@ -120,6 +120,9 @@ func (c *Manager) killForks(ctx context.Context, source types.SandboxID, forks [
 func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration) *agentv1.CreateRequest {
 	box.Metadata = maps.Clone(box.Metadata)
 	delete(box.Metadata, types.KeyName) // with the name, the fork would get a share of its source's connections
+	for _, key := range []string{types.KeyWorkshop, types.KeyParticipant, types.KeySeat} {
+		delete(box.Metadata, key)
+	}
 	msg := &agentv1.CreateRequest{
 		TemplateId: string(box.TemplateID), TemplateName: box.TemplateName, ImageDigest: p.GetImageDigest(),
 		Resources: p.GetResources(), Metadata: box.Metadata, Timeout: wire.TimeoutToWire(timeout), Secure: box.Secure,

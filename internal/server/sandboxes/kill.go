@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if _, err := c.Get(ctx, id); err != nil {
 		return err
 	}
-	if err := cluster.CheckSandbox(id); err != nil {
+	if err := cmp.Or(cluster.CheckSandbox(id), c.cluster.MayDelete(ctx)); err != nil {
 		return err
 	}
 	wait, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)

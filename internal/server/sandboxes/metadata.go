@@ -56,12 +56,25 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 func checkReservedKeys(metadata map[string]string) error {
 	settable := []string{types.KeyEngine, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
 	for key := range metadata {
-		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant
+		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat
 		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {
 			return errdefs.Invalidf("metadata %.80q: unknown key with the reserved prefix; expected one of %s", key, strings.Join(settable, ", "))
 		}
 	}
 	return nil
+}
+
+// withSeat returns metadata in which only the server has set types.KeySeat.
+func withSeat(metadata map[string]string, seat string) map[string]string {
+	if metadata[types.KeySeat] == seat {
+		return metadata
+	}
+	out := make(map[string]string)
+	maps.Copy(out, metadata)
+	if out[types.KeySeat] = seat; seat == "" {
+		delete(out, types.KeySeat)
+	}
+	return out
 }
 
 func mergeMetadata(old, changes map[string]string) (map[string]string, error) {

@@ -73,7 +73,7 @@ func (c *Manager) SweepAll(ctx context.Context) {
 
 // sweepOrLog deletes nothing if the records may be older than the node.
 func (c *Manager) sweepOrLog(ctx context.Context, r sweepJob) {
-	if c.cluster.Restoring.Load() || c.cluster.Limits.Standalone {
+	if c.cluster.MayDelete(cluster.Automatic(ctx)) != nil || c.cluster.Limits.Standalone {
 		return
 	}
 	if err := errors.Join(c.sweep(ctx, r), c.templates.SweepImages(ctx, r.node)); err != nil {

@@ -228,7 +228,7 @@ func (vs *Manager) settleAll(ctx context.Context) {
 			err = vs.settle(ctx, f.vm.Node, v.ID)
 		case vs.cluster.Restoring.Load() && !vs.hasCopy(v.Node, v.ID): // this may be the only copy; see Relocate
 		default:
-			err = vs.removeAt(ctx, f.vm.Node, v.ID)
+			err = vs.removeAt(cluster.Confirmed(ctx), f.vm.Node, v.ID)
 		}
 		if err != nil {
 			vs.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "VM move not committed on node; will retry", cluster.NodeAttr(f.vm.Node), slog.String("vm_id", string(f.vm.ID)), cluster.ErrAttr(err))

@@ -7,6 +7,7 @@
 package vms
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -329,7 +330,7 @@ func (vs *Manager) put(ctx context.Context, id types.NodeID, v *types.VM, first 
 // Errors: ErrNotFound, ErrUnavailable if the node is unreachable.
 func (vs *Manager) Delete(ctx context.Context, ref string) error {
 	v, err := vs.find(ctx, ref)
-	if err != nil {
+	if err := cmp.Or(err, vs.cluster.MayDelete(ctx)); err != nil {
 		return err
 	}
 	if vs.isCreating(v.ID) || vs.isMoving(v.ID) {
@@ -359,6 +360,9 @@ func (vs *Manager) Delete(ctx context.Context, ref string) error {
 }
 
 func (vs *Manager) removeAt(ctx context.Context, node types.NodeID, id types.VMID) error {
+	if err := vs.cluster.MayDelete(ctx); err != nil {
+		return err
+	}
 	return vs.client.call(ctx, node, func(ctx context.Context, at vmv1connect.MachineServiceClient) error {
 		_, err := at.RemoveMachine(ctx, &vmv1.RemoveMachineRequest{Id: string(id)})
 		if err == nil {

@@ -64,12 +64,16 @@ func (b sandboxBackend) create(ctx context.Context, w *types.Workshop, p *types.
 	if name := cmp.Or(p.Name, p.Mail); name != "" {
 		about["participant"] = name
 	}
-	left, err := b.List(ctx, sandboxes.ListQuery{Metadata: map[string]string{types.KeyWorkshop: w.ID, types.KeyParticipant: p.ID}, States: []types.SandboxState{types.StateRunning}})
-	if err == nil && len(left.Sandboxes) > 0 { // the server created it, but stopped before recording it
+	seat := hash(w.ID + p.Token)[:20] // unlike the seat's number, it is not assigned again after a restore
+	left, err := b.List(ctx, sandboxes.ListQuery{Metadata: map[string]string{types.KeySeat: seat}, States: []types.SandboxState{types.StateRunning, types.StatePaused}})
+	if err == nil && len(left.Sandboxes) > 0 { // the server created it, but a crash or a restore has lost the record
 		p.Machine = string(left.Sandboxes[0].ID)
-		return nil
+		_, err := b.start(ctx, w, p)
+		return err
 	}
-	box, err := b.Create(ctx, sandboxes.CreateRequest{Template: w.Template, Metadata: about, Timeout: wire.Never, Secure: true, AllowInternet: true, Egress: w.Egress, Reserve: w.ID})
+	box, err := b.Create(ctx, sandboxes.CreateRequest{
+		Template: w.Template, Metadata: about, Seat: seat, Timeout: wire.Never, Secure: true, AllowInternet: true, Egress: w.Egress, Reserve: w.ID,
+	})
 	p.Machine = string(box.ID)
 	return err
 }

@@ -70,6 +70,9 @@ func (ws *Manager) Run(ctx context.Context) {
 
 // EnforceDeadlines runs the actions that are due. The next call retries any that fail.
 func (ws *Manager) EnforceDeadlines(ctx context.Context, now time.Time) {
+	if ws.cluster.MayDelete(cluster.Automatic(ctx)) != nil { // a workshop may have been extended after the backup
+		return
+	}
 	for _, w := range ws.all() {
 		if due(&w, now) == wait {
 			continue
@@ -193,9 +196,15 @@ func (ws *Manager) Extend(ctx context.Context, ref string, to time.Time) (types.
 	if err := checkDeadline(to, time.Now()); err != nil {
 		return w, err
 	}
-	var stopped, passed bool
+	var stopped, passed, suspended bool
+	if ws.cluster.Restoring.Load() { // no deletion is due, unless End has started one
+		var release func()
+		if release, suspended = ws.deletions.Try(w.ID); suspended {
+			defer release()
+		}
+	}
 	if err := ws.update(ctx, &w, func(w *types.Workshop) error {
-		if err := checkNotOver(w); err != nil {
+		if err := checkNotOver(w); err != nil && !suspended {
 			return err
 		}
 		stopped, passed = w.Stopped, !time.Now().Before(w.Deadline) // a failed stop leaves some machines stopped
@@ -236,6 +245,9 @@ func (ws *Manager) End(ctx context.Context, ref string) error {
 
 // delete deletes a workshop that is over. It requires the workshop's lock in deletions.
 func (ws *Manager) delete(ctx context.Context, w *types.Workshop) error {
+	if err := ws.cluster.MayDelete(ctx); err != nil {
+		return err
+	}
 	if err := ws.each(ctx, w, func(ctx context.Context, m backend, p *types.Participant) error {
 		ws.Screens.Delete(p.Machine)
 		return m.remove(ctx, p)
@@ -253,14 +265,14 @@ func (ws *Manager) delete(ctx context.Context, w *types.Workshop) error {
 	return ws.deleteUnused(w.Files)
 }
 
-// sweep kills a workshop's sandboxes that no participant's record names, which a server crash can leave behind.
+// sweep kills the sandboxes that the server created for a workshop and that no participant's record names. A crash can leave them behind.
 func (ws *Manager) sweep(ctx context.Context, w *types.Workshop) error {
 	left, err := ws.cfg.Control.List(types.InProject(ctx, w.Project), sandboxes.ListQuery{Metadata: map[string]string{types.KeyWorkshop: w.ID}, Limit: cluster.MaxPage})
 	if err != nil {
 		return err
 	}
 	for _, box := range left.Sandboxes {
-		if !box.State.Ended() || box.State == types.StateLost { // it may return with its node
+		if box.Metadata[types.KeySeat] != "" && (!box.State.Ended() || box.State == types.StateLost) { // a lost one may return with its node
 			err = errors.Join(err, unless(ws.cfg.Control.Kill(types.InProject(ctx, w.Project), box.ID), errdefs.ErrNotFound))
 		}
 	}
