@@ -183,6 +183,13 @@ func (c *Client) UpdateSandbox(ctx context.Context, id string, in UpdateSandboxR
 	return out, err
 }
 
+// RotateSandboxTokens invalidates all access and traffic tokens of a sandbox, and returns the sandbox with a new access token.
+func (c *Client) RotateSandboxTokens(ctx context.Context, id string) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPost, "/v1/sandboxes/"+url.PathEscape(id)+"/rotate-token", nil, &out)
+	return out, err
+}
+
 // GetSandbox returns a sandbox with its access token.
 func (c *Client) GetSandbox(ctx context.Context, id string) (Sandbox, error) {
 	return get[Sandbox](ctx, c, "/v1/sandboxes/"+url.PathEscape(id))

@@ -223,7 +223,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check), s.loadInjection(ctx, &cfg)); err != nil {
 		return nil, err
 	}
-	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users)})
+	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), Rotations: cfg.documents("token-secrets")})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
@@ -239,7 +239,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.connectCallbacks()
-	return s, errors.Join(s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg))
+	return s, errors.Join(s.Routing.Load(ctx), s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg))
 }
 
 func (s *Server) setUpVMs(cfg *Config, keySecret []byte) {
@@ -289,6 +289,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 	s.Restore, err = restore.New(ctx, restore.Config{
 		Dir: cfg.Dir, Documents: cfg.documents("restore"), Cluster: s.Cluster, Templates: s.Templates,
 		Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, VMs: s.VMs, Networks: s.Networks, Projects: s.Projects,
+		Workshops: s.Workshops, Images: s.VMImages,
 	})
 	if err != nil || s.Cluster.Restoring.Load() {
 		return err
@@ -308,9 +309,9 @@ const pruneEvery = time.Minute
 
 // Run runs the background loops of all components until ctx is done, and waits for them.
 func (s *Server) Run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
+	g, ctx := errgroup.WithContext(cluster.Automatic(ctx))
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.Cluster.Lost.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Routing.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.Cluster.Lost.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

@@ -26,7 +26,7 @@ func (sc sandboxCommands) sandboxCommand() *cobra.Command {
 			"  cloister sandbox kill inx8o7vmx4f993ay4qv0",
 	}, sc.sandboxList(), sc.sandboxShow(), sc.sandboxCreate(), sc.guestCommands().Exec(), sc.guestCommands().Shell(), sc.guestCommands().Copy(),
 		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
-		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxKill())
+		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxRotateToken(), sc.sandboxKill())
 }
 
 func (sc sandboxCommands) sandboxList() *cobra.Command {

@@ -70,6 +70,9 @@ func (l *RouteLog) sandboxChanged(id types.SandboxID) {
 	}
 }
 
+// TokensChanged makes the proxies fetch the route of a sandbox whose tokens were rotated.
+func (l *RouteLog) TokensChanged(id types.SandboxID) { l.sandboxChanged(id) }
+
 // setNode updates the route of a node.
 func (l *RouteLog) setNode(n types.NodeRoute) {
 	if l == nil {

@@ -1,7 +1,7 @@
 // Package restore reconciles a server that was restored from a backup with its nodes.
 //
 // A restored store is older than the nodes, so an object without a record may be new instead of orphaned. While Cluster.Restoring is
-// set, the other packages delete no such object and recover no sandbox from a replica, and the nodes' reports correct the records. This
+// set, Cluster.MayDelete stops automatic deletions, no sandbox is recovered from a replica, and the nodes' reports correct the records. This
 // package sets the flag, lists the remaining differences, and clears the flag when an administrator finishes the restore.
 package restore
 
@@ -29,7 +29,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
+	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
+	"github.com/cloister-dev/cloister/internal/server/workshop"
 )
 
 // markerFile exists in the server's directory from a restore until the next start. A document of that name then replaces it.
@@ -71,6 +73,8 @@ type Config struct {
 	VMs       *vms.Manager
 	Networks  *networks.Manager
 	Projects  *projects.Manager
+	Workshops *workshop.Manager
+	Images    *vmimages.Manager
 }
 
 // Manager tracks a pending restore. It is safe for concurrent use.

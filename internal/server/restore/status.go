@@ -54,6 +54,8 @@ func (m *Manager) Status(ctx context.Context) (Status, error) {
 			return Status{}, err
 		}
 		st.BackupCreatedAt, st.Differences = m.marker.BackupCreatedAt, slices.Concat(st.Differences, risks, owners, missing, m.moved())
+		live := m.liveSandboxes()
+		st.Differences = slices.Concat(st.Differences, m.workshops(ctx, live), m.injections(live), m.ceilings(live), m.missingImages(ctx))
 	}
 	slices.SortFunc(st.Differences, func(a, b Difference) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Node, b.Node))

@@ -9,6 +9,9 @@ import (
 // tokenSecret returns the secret that a sandbox's client tokens derive from. If the sandbox has no separate agent token, that is the secret
 // that all nodes know.
 func (rt *Router) tokenSecret(box *types.Sandbox) []byte {
+	if secret := rt.rotations.secretOf(box.ID); secret != nil {
+		return secret
+	}
 	if box.AgentToken == "" {
 		return rt.Secret
 	}
@@ -25,10 +28,15 @@ func (rt *Router) AccessToken(box types.Sandbox) string {
 
 // AgentToken returns the token that the guest agent itself checks, for callers that bypass the proxy.
 func (rt *Router) AgentToken(box types.Sandbox) string {
-	if box.AgentToken != "" {
+	if box.AgentToken != "" || !box.Secure {
 		return box.AgentToken
 	}
-	return rt.AccessToken(box)
+	return types.AccessToken(rt.Secret, box.ID)
+}
+
+// exchangesTokens reports whether a sandbox's clients have other tokens than its guest agent.
+func (rt *Router) exchangesTokens(box *types.Sandbox) bool {
+	return box.AgentToken != "" || rt.rotations.secretOf(box.ID) != nil
 }
 
 // TrafficToken returns the unbound token that a sandbox's ports require, or "" if they are open.

@@ -35,7 +35,7 @@ func (rt *Router) TokensFor(box types.Sandbox, h types.Holder) Tokens {
 		return t
 	}
 	t.Traffic = types.BindToken(t.Traffic, h)
-	if t.Access != "" && box.AgentToken != "" {
+	if t.Access != "" && rt.exchangesTokens(&box) {
 		t.Access = types.BindToken(t.Access, h)
 		rt.issued.add(box.ID, h)
 	}

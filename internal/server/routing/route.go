@@ -21,6 +21,9 @@ func (rt *Router) Route(ctx context.Context, id types.SandboxID) (types.Route, e
 func (rt *Router) RouteOf(box types.Sandbox) types.Route {
 	r := box.Route()
 	r.SetTokenSums(rt.tokenSecret(&box))
+	if rt.exchangesTokens(&box) {
+		r.Agent = rt.AgentToken(box)
+	}
 	return r
 }
 

@@ -22,6 +22,8 @@ type Config struct {
 	DialedProxies []string
 	// Holders checks the keys that tokens are bound to.
 	Holders holderChecker
+	// Rotations stores the secrets of rotated tokens. It is nil on a node.
+	Rotations cluster.Documents
 }
 
 // Router serves the routes of sandboxes. It is safe for concurrent use.
@@ -37,6 +39,7 @@ type Router struct {
 	signatures   *signatureCache
 	holders      holderChecker
 	issued       issuedTokens
+	rotations    rotations
 	// snapshots caches the full table for proxies that need a snapshot.
 	snapshots snapshotCache
 }
@@ -45,7 +48,7 @@ type Router struct {
 func New(cl *cluster.Cluster, there *liveness.Tracker, members *membership.Manager, cfg Config) *Router {
 	return &Router{
 		cluster: cl, presence: there, members: members, Secret: cfg.Secret, clientSecret: cfg.ClientSecret, signatures: newSignatureCache(),
-		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies), holders: cfg.Holders,
+		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies), holders: cfg.Holders, rotations: rotations{records: cfg.Rotations},
 	}
 }
 

@@ -158,7 +158,7 @@ func (rt *Router) search(ctx context.Context, s *signature, boxes iter.Seq[types
 				return signer{box.ID, h}, true
 			}
 		}
-		if box.AgentToken != "" && !types.VMID(box.ID).Valid() && (s.url.Of != "" || len(issued) == maxIssued || rt.mayPredate(&box, issued)) {
+		if rt.exchangesTokens(&box) && !types.VMID(box.ID).Valid() && (s.url.Of != "" || len(issued) == maxIssued || rt.mayPredate(&box, issued)) {
 			uncertain = append(uncertain, candidate{id: box.ID, project: box.Project, token: token})
 		}
 	}

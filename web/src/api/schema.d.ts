@@ -1155,6 +1155,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/sandboxes/{id}/rotate-token": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Invalidate all access tokens, traffic tokens and signed URLs of a sandbox. */
+        post: operations["rotateSandboxTokens"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sandboxes/{id}/screen": {
         parameters: {
             query?: never;
@@ -3670,10 +3687,10 @@ export interface components {
             /** @description Why it failed. */
             reason?: string;
             /**
-             * @description making: the file is being downloaded or built.
+             * @description making: the file is being downloaded or built. missing: the server has lost the file.
              * @enum {string}
              */
-            state: "ready" | "making" | "failed";
+            state: "ready" | "making" | "failed" | "missing";
             /** @description A display version, such as 12.8. */
             version?: string;
         };
@@ -4437,7 +4454,7 @@ export interface components {
             /** @description Finishing the restore can delete data of the object. */
             at_risk: boolean;
             id: string;
-            /** @description One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, vm, project and network. */
+            /** @description One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret and ceiling. */
             kind: string;
             /** @description Name of the node that has the object. */
             node?: string;
@@ -4799,6 +4816,8 @@ export interface components {
             nodes: {
                 [key: string]: number;
             };
+            /** @description Templates that `cloister template install NAME --force` moves to a newer Debian release. Only for cluster administrators. */
+            old_templates?: string[];
             outdated?: components["schemas"]["Outdated"];
             /** @description Set if the counts of sandboxes and templates cover one project and nodes are omitted. */
             project?: string;
@@ -8021,6 +8040,39 @@ export interface operations {
                 "application/json": components["schemas"]["RollbackSandbox"];
             };
         };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    rotateSandboxTokens: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
         responses: {
             /** @description OK */
             200: {

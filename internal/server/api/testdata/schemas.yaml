@@ -364,8 +364,8 @@ DiskImage:
   family: Groups successive versions of an image. A VM that specifies the family gets the newest.
   version: A display version, such as 12.8.
   state:
-    description: "making: the file is being downloaded or built."
-    enum: [ready, making, failed]
+    description: "making: the file is being downloaded or built. missing: the server has lost the file."
+    enum: [ready, making, failed, missing]
   reason: Why it failed.
   progress: 0 to 1. Absent if unknown.
   digest: "The file's content digest: sha256: and 64 hex digits."
@@ -727,7 +727,7 @@ Restore:
 
 RestoreDifference:
   _: An object that the server's records and the nodes disagree about.
-  kind: One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, vm, project and network.
+  kind: One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret and ceiling.
   node: Name of the node that has the object.
   at_risk: Finishing the restore can delete data of the object.
   advice: What the difference is, and how to resolve it.

@@ -95,6 +95,11 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Request:     httpio.JSONBody[client.ForkSandboxRequest]().OrEmpty(), Responses: httpio.Created[[]client.ForkResult](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/sandboxes/{id}/rotate-token", Handle: h.rotateTokens, Permission: rbac.UseProject,
+			ID: "rotateSandboxTokens", Summary: "Invalidate all access tokens, traffic tokens and signed URLs of a sandbox.",
+			Params: []httpio.Param{sandboxParam}, Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/rollback", Handle: h.rollback, Permission: rbac.UseProject,
 			ID: "rollbackSandbox", Summary: "Roll a sandbox back to one of its own snapshots.",
 			Params:  []httpio.Param{sandboxParam},

@@ -123,3 +123,18 @@ func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
 }
+
+func (h *sandboxHandler) rotateTokens(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	box, err := h.sandboxes.Get(r.Context(), id)
+	if err != nil {
+		return err
+	}
+	if err := h.router.RotateTokens(r.Context(), &box); err != nil {
+		return err
+	}
+	return h.write(w, r, http.StatusOK, box)
+}

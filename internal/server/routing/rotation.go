@@ -1,0 +1,98 @@
+package routing
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+// rotations has a secret for each sandbox whose tokens were rotated. Only servers know it, so a rotation needs neither the guest nor its node.
+type rotations struct {
+	records cluster.Documents
+	// writing is held across a write to records.
+	writing sync.Mutex
+	secrets sync.Map // types.SandboxID to []byte
+}
+
+// secretOf returns nil if the sandbox has its first tokens.
+func (r *rotations) secretOf(id types.SandboxID) []byte {
+	found, _ := r.secrets.Load(id)
+	secret, _ := found.([]byte)
+	return secret
+}
+
+func (r *rotations) replace(ctx context.Context, id types.SandboxID) error {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	secret := []byte(rand.Text())
+	if err := r.records.Put(ctx, string(id), secret); err != nil {
+		return fmt.Errorf("rotate the tokens of sandbox %s: %w", id, err)
+	}
+	r.secrets.Store(id, secret)
+	return nil
+}
+
+// Load reads the secrets of rotated tokens.
+func (rt *Router) Load(ctx context.Context) error {
+	if rt.rotations.records == nil {
+		return nil
+	}
+	all, err := rt.rotations.records.List(ctx)
+	if err != nil {
+		return fmt.Errorf("read the secrets of rotated tokens: %w", err)
+	}
+	for id, secret := range all {
+		rt.rotations.secrets.Store(types.SandboxID(id), secret)
+	}
+	return nil
+}
+
+// RotateTokens invalidates all client tokens of a sandbox, and the URLs that they have signed.
+// Errors: ErrConflict if it has no tokens, ErrUnsupported on a node or while a proxy cannot exchange tokens.
+func (rt *Router) RotateTokens(ctx context.Context, box *types.Sandbox) error {
+	if err := cluster.CheckSandbox(box.ID); err != nil {
+		return err
+	}
+	switch outdated := rt.OutdatedProxies(types.SecurityLevelTokens); {
+	case rt.rotations.records == nil:
+		return errdefs.Unsupportedf("tokens are managed by the cluster: send the request to the server")
+	case !box.Secure && !box.Ports.Closed:
+		return errdefs.Conflictf("sandbox %s was created without tokens", box.ID)
+	case len(outdated) > 0:
+		return errdefs.Unsupportedf("proxy %s runs a version without token rotation: upgrade it", outdated[0])
+	}
+	if err := rt.rotations.replace(context.WithoutCancel(ctx), box.ID); err != nil {
+		return err
+	}
+	rt.cluster.Routes.TokensChanged(box.ID)
+	rt.cluster.Emit(ctx, cluster.Event{Type: "tokens_rotated", SandboxID: box.ID, NodeID: box.NodeID, Project: box.Project, Message: "the sandbox's tokens were rotated"})
+	return nil
+}
+
+// Run deletes the secrets of the sandboxes that are gone in two consecutive checks, until ctx is done.
+func (rt *Router) Run(ctx context.Context) {
+	const interval = time.Hour
+	for gone := map[types.SandboxID]bool(nil); retry.Wait(ctx, interval); {
+		before := gone
+		gone = make(map[types.SandboxID]bool)
+		for key := range rt.rotations.secrets.Range {
+			id, _ := key.(types.SandboxID)
+			if gone[id] = rt.cluster.IsGone(id); !gone[id] || !before[id] || rt.cluster.MayDelete(ctx) != nil {
+				continue
+			}
+			if err := rt.rotations.records.Delete(ctx, string(id)); err != nil {
+				rt.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "token secret not deleted, retrying", cluster.ErrAttr(err))
+				break
+			}
+			rt.rotations.secrets.Delete(id)
+		}
+	}
+}
