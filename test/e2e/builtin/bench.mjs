@@ -29,7 +29,7 @@ const firstUses = [
   ['base', 'base', (s) => s.commands.run('true')],
   ...Object.entries(cells).map(([name, code]) => [name, 'code-interpreter-v1', (s) => cell(s, code)]),
 ]
-for (let round = 0; round < 21; round++) {
+for (let round = 0; round < 7; round++) {
   for (const [name, template, use] of firstUses) {
     await sleep(refillMs)
     const start = performance.now()
