@@ -122,7 +122,7 @@ func (mv *mover) resumeHere(ctx context.Context, in *instance, change string) er
 	}
 	err := mv.thawMoved(ctx, in)
 	if err == nil {
-		r.WasRunning, r.Received = false, false
+		r.WasRunning, r.Received, r.Resolvers = false, false, in.record().Resolvers
 		in.reopen()
 		err = mv.saver.putRestored(ctx, in, r, change)
 	}
