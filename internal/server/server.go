@@ -289,7 +289,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 	s.Restore, err = restore.New(ctx, restore.Config{
 		Dir: cfg.Dir, Documents: cfg.documents("restore"), Cluster: s.Cluster, Templates: s.Templates,
 		Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, VMs: s.VMs, Networks: s.Networks, Projects: s.Projects,
-		Workshops: s.Workshops, Images: s.VMImages,
+		Workshops: s.Workshops, Images: s.VMImages, Ceilings: s.Ceilings, Secrets: s.Secrets,
 	})
 	if err != nil || s.Cluster.Restoring.Load() {
 		return err

@@ -115,15 +115,18 @@ func (bc commands) finishCommand() *cobra.Command {
 		}
 		atRisk := slices.ContainsFunc(r.Differences, func(d client.RestoreDifference) bool { return d.AtRisk })
 		if atRisk && !yes {
-			if err := bc.MustConfirm(c.Context(), "Delete the snapshots, replicas and evicted images without a record, also on nodes that reconnect later?"); err != nil {
+			if err := bc.MustConfirm(c.Context(), "Enforce the backup's workshop deadlines and ceilings, and delete the snapshots, replicas and images without a record, also on nodes that reconnect later?"); err != nil {
 				return err
 			}
 		}
 		if err := cn.API.FinishRestore(c.Context(), client.FinishRestoreRequest{Force: atRisk}); err != nil {
 			return cn.Check(err)
 		}
-		_, _ = fmt.Fprintln(bc.Err, "The restore is finished. Keys, users and hosts that were revoked or removed after the backup are valid again: revoke them again.")
+		_, _ = fmt.Fprintln(bc.Err, "The restore is finished. "+revokeAgain)
 		return nil
 	}
 	return c
 }
+
+// revokeAgain names the changes that a restore reverts and that no node can report.
+const revokeAgain = "Keys, users, hosts and tokens that were revoked, removed or rotated after the backup are valid again: revoke them again."

@@ -120,7 +120,7 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.C
 	if f.advertise == "" {
 		bc.checkAddress(ctx, dir, last)
 	}
-	_, _ = fmt.Fprintln(bc.Err, "When the nodes have reconnected, run `cloister restore finish`.")
+	_, _ = fmt.Fprintln(bc.Err, revokeAgain+"\nWhen the nodes have reconnected, run `cloister restore finish`.")
 	return nil
 }
 

@@ -81,7 +81,7 @@ func (a *App) SetEgress(c *cobra.Command, set func(context.Context, *client.Clie
 			return err
 		}
 		if *open == (len(rules.Deny) > 0) {
-			return &UsageError{Err: errors.New("specify either rules, with --no-internet or --deny-out, or --clear")}
+			return &UsageError{Err: errors.New("specify either rules, such as --no-internet, or --clear")}
 		}
 		cn, err := a.Target.Connect()
 		if err != nil {

@@ -41,6 +41,8 @@ type Manager struct {
 	cfg     Config
 	wake    chan struct{}
 	writeMu sync.Mutex
+	// confirmed has the projects whose ceiling was set since this server started.
+	confirmed sync.Map
 
 	mu sync.Mutex
 	// pending has the sandboxes and VMs that may exceed their ceiling. The value is true after a failed attempt.
@@ -81,8 +83,12 @@ func (m *Manager) Set(ctx context.Context, p types.Project, c *types.EgressCeili
 	if m.cfg.Records == nil {
 		return errdefs.Unsupportedf("projects are managed by the cluster's server; send the request there")
 	}
-	if err := c.Check(); err != nil || c == nil && m.cfg.Cluster.Ceilings.Of(p) == nil {
+	if err := c.Check(); err != nil {
 		return err
+	}
+	if c == nil && m.cfg.Cluster.Ceilings.Of(p) == nil {
+		m.confirmed.Store(p, true)
+		return nil
 	}
 	if err := m.store(ctx, p, c); err != nil {
 		return fmt.Errorf("store the outbound ceiling of project %s: %w", p, err)
@@ -105,8 +111,21 @@ func (m *Manager) store(ctx context.Context, p types.Project, c *types.EgressCei
 	}
 	if err == nil {
 		m.cfg.Cluster.Ceilings.Set(p, c)
+		m.confirmed.Store(p, true)
 	}
 	return err
+}
+
+// IsConfirmed reports whether a project's ceiling is known to be newer than any restored backup.
+func (m *Manager) IsConfirmed(p types.Project) bool {
+	_, confirmed := m.confirmed.Load(p)
+	return confirmed
+}
+
+// isDeferred reports whether a sandbox retains its rules until a restore is finished. Raising the ceiling would not bring them back.
+func (m *Manager) isDeferred(ctx context.Context, id types.SandboxID) bool {
+	box, _ := m.cfg.Cluster.Index.Get(id)
+	return !types.VMID(id).Valid() && m.cfg.Cluster.MayDelete(ctx) != nil && !m.IsConfirmed(box.Project)
 }
 
 func (m *Manager) guestsOf(ctx context.Context, p types.Project) (ids []types.SandboxID) {
@@ -127,6 +146,10 @@ func (m *Manager) narrow(ctx context.Context, ids []types.SandboxID) error {
 	var g errgroup.Group
 	g.SetLimit(maxConcurrent)
 	for _, id := range ids {
+		if m.isDeferred(ctx, id) {
+			m.queue(id, true)
+			continue
+		}
 		g.Go(func() (err error) {
 			if vm := types.VMID(id); vm.Valid() {
 				err = m.cfg.VMs.ApplyCeiling(ctx, vm)

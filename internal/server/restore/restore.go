@@ -22,11 +22,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/ceiling"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/projects"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/secrets"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
@@ -75,6 +77,8 @@ type Config struct {
 	Projects  *projects.Manager
 	Workshops *workshop.Manager
 	Images    *vmimages.Manager
+	Ceilings  *ceiling.Manager
+	Secrets   *secrets.Manager
 }
 
 // Manager tracks a pending restore. It is safe for concurrent use.

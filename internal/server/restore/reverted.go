@@ -36,7 +36,7 @@ func (m *Manager) workshops(ctx context.Context, live []types.Sandbox) (out []Di
 	}
 	for i := range live {
 		if box := &live[i]; box.Metadata[types.KeyWorkshop] != "" && !recorded[string(box.ID)] {
-			advice := fmt.Sprintf("this sandbox of participant %.100q in workshop %.40q of project %s has no seat: copy its files before the workshop ends",
+			advice := fmt.Sprintf("this sandbox of participant %.100q in workshop %.40q of project %s has no seat: copy its files, and kill it",
 				cmp.Or(box.Metadata["participant"], box.Metadata[types.KeyParticipant]), box.Metadata["workshop"], box.Project)
 			out = append(out, Difference{Kind: "seat", ID: string(box.ID), Node: m.cfg.Cluster.Nodes.NameOf(box.NodeID), Advice: advice})
 		}
@@ -45,16 +45,21 @@ func (m *Manager) workshops(ctx context.Context, live []types.Sandbox) (out []Di
 }
 
 // injections returns the sandboxes whose injection is newer than the backup, and the secrets whose restored values sandboxes receive.
-func (m *Manager) injections(live []types.Sandbox) (out []Difference) {
+func (m *Manager) injections(ctx context.Context, live []types.Sandbox) (out []Difference) {
 	for i := range live {
 		box := &live[i]
 		in := m.cfg.Sandboxes.InjectionOf(box)
 		if box.Egress.InjectionRevision() != "" && in.IsZero() {
-			advice := fmt.Sprintf("its injected headers and egress proxy are newer than the backup, and fail within 15 minutes: set them again in project %s", box.Project)
+			advice := fmt.Sprintf("its injected headers and egress proxy are newer than the backup, and fail within 15 minutes: create any missing secrets in project %s, then run `cloister sandbox set-egress` with its rules", box.Project)
 			out = append(out, Difference{Kind: "injection", ID: string(box.ID), Node: m.cfg.Cluster.Nodes.NameOf(box.NodeID), Advice: advice})
 		}
 		for name := range injection.SecretsOf(in) {
 			advice := fmt.Sprintf("sandboxes now use its value from the backup: if that is outdated, run `cloister secret rotate %s --project %s`", name, box.Project)
+			if secret, err := m.cfg.Secrets.Get(types.InProject(ctx, box.Project), name); err != nil {
+				advice = fmt.Sprintf("sandboxes need it, but the backup lacks it: run `cloister secret create %s --project %s`", name, box.Project)
+			} else if secret.UpdatedAt.After(m.cfg.Cluster.Started) {
+				continue
+			}
 			out = append(out, Difference{Kind: "secret", ID: box.Project.String() + "/" + name, Advice: advice})
 		}
 	}
@@ -63,21 +68,29 @@ func (m *Manager) injections(live []types.Sandbox) (out []Difference) {
 
 // ceilings returns the projects whose ceiling may have changed: those that have one, and those whose running sandboxes are all restricted.
 func (m *Manager) ceilings(live []types.Sandbox) (out []Difference) {
-	add := func(p, state string) {
-		out = append(out, Difference{Kind: "ceiling", ID: p, Advice: fmt.Sprintf("%s: if it changed afterwards, run `cloister project set-egress %s`", state, p)})
-	}
-	for p := range m.cfg.Cluster.Ceilings.All() {
-		add(p, "the project's outbound ceiling is that of the backup")
-	}
-	open := map[types.Project]bool{}
+	limits, open, exceeding := &m.cfg.Cluster.Ceilings, map[types.Project]bool{}, map[types.Project]int{}
 	for i := range live {
-		if box := &live[i]; box.Egress.DeniesAll() || box.State == types.StateRunning && box.AllowInternet {
+		box := &live[i]
+		if box.Egress.DeniesAll() || box.State == types.StateRunning && box.AllowInternet {
 			open[box.Project] = open[box.Project] || box.AllowInternet
 		}
+		if rules := box.OutboundRules(); limits.Of(box.Project).Narrow(rules) != rules {
+			exceeding[box.Project]++
+		}
+	}
+	add := func(p types.Project, state string) {
+		if !m.cfg.Ceilings.IsConfirmed(p) {
+			advice := fmt.Sprintf("%s: if it changed afterwards, repeat `cloister project set-egress %s` with its rules", state, p)
+			out = append(out, Difference{Kind: "ceiling", ID: p.String(), AtRisk: exceeding[p] > 0, Advice: advice})
+		}
+	}
+	for name := range limits.All() {
+		p := types.ParseProject(name)
+		add(p, fmt.Sprintf("the project has the backup's outbound ceiling, which will narrow the rules of %d of its sandboxes", exceeding[p]))
 	}
 	for p, isOpen := range open {
-		if !isOpen && m.cfg.Cluster.Ceilings.Of(p) == nil {
-			add(p.String(), "the project's sandboxes are restricted, but the backup has no outbound ceiling")
+		if !isOpen && limits.Of(p) == nil {
+			add(p, "the project's sandboxes are restricted, but the backup has no outbound ceiling")
 		}
 	}
 	return out

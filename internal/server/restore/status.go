@@ -55,7 +55,7 @@ func (m *Manager) Status(ctx context.Context) (Status, error) {
 		}
 		st.BackupCreatedAt, st.Differences = m.marker.BackupCreatedAt, slices.Concat(st.Differences, risks, owners, missing, m.moved())
 		live := m.liveSandboxes()
-		st.Differences = slices.Concat(st.Differences, m.workshops(ctx, live), m.injections(live), m.ceilings(live), m.missingImages(ctx))
+		st.Differences = slices.Concat(st.Differences, m.workshops(ctx, live), m.injections(ctx, live), m.ceilings(live), m.missingImages(ctx))
 	}
 	slices.SortFunc(st.Differences, func(a, b Difference) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Node, b.Node))
@@ -176,7 +176,7 @@ func (m *Manager) disks(ctx context.Context) ([]Difference, error) {
 		add("missing_volume", string(v.ID), v.Node, fmt.Sprintf("no node has its files: run `cloister volume rm %s --project %s`", v.Name, v.Project))
 	}
 	for _, v := range m.cfg.VMs.ListOrphans(ctx) {
-		add("vm", string(v.ID), v.Node, v.Name+" has no record: create one with `cloister vm recover`")
+		add("vm", string(v.ID), v.Node, v.Name+" has no record: create one with `cloister vm recover ID`")
 	}
 	return out, nil
 }
