@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/envproxy"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // Issuer manages the certificate for *.DOMAIN.
@@ -51,7 +52,7 @@ func NewIssuer(cfg *config.Config, docs Documents, log *slog.Logger) (*Issuer, e
 	if err != nil {
 		return nil, fmt.Errorf("read acme-ca-file: %w", err)
 	}
-	if i.roots = x509.NewCertPool(); !i.roots.AppendCertsFromPEM(text) {
+	if i.roots = x509.NewCertPool(); !i.roots.AppendCertsFromPEM(textfile.PEM(text)) {
 		return nil, errdefs.Invalidf("acme-ca-file %s: it contains no PEM certificate", cfg.ACMECAFile)
 	}
 	return i, nil

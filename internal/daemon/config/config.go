@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // Config contains every setting of the daemon. A field's name tag is its flag and its key in the file, and determines its environment
@@ -291,7 +293,7 @@ func (c *Config) EgressRoots() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("egress-ca-file: %w", err)
 	}
-	if !x509.NewCertPool().AppendCertsFromPEM(roots) {
+	if roots = textfile.PEM(roots); !x509.NewCertPool().AppendCertsFromPEM(roots) {
 		return "", fmt.Errorf("egress-ca-file %s: expected certificates in PEM format", c.EgressCAFile)
 	}
 	return string(roots), nil

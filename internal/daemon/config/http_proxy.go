@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/pem"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // SandboxProxyAddress returns the host and port of SandboxHTTPProxy. The host is empty if it is unset or invalid.
@@ -56,14 +58,20 @@ func (c *Config) SandboxCA() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("sandbox-ca-file: %w", err)
 	}
+	text = textfile.PEM(text)
 	var out []byte
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type == "CERTIFICATE" {
 			out = append(out, pem.EncodeToMemory(block)...)
 		}
 	}
-	if len(out) == 0 || len(out) > maxSandboxCA {
-		return "", fmt.Errorf("sandbox-ca-file %s: expected up to 64 KiB of certificates in PEM format, without the public CAs", c.SandboxCAFile)
+	switch begin := []byte("-----BEGIN CERTIFICATE-----"); {
+	case len(out) == 0:
+		return "", fmt.Errorf("sandbox-ca-file %s: it has no certificate in PEM or DER format; convert PKCS #7 with `openssl pkcs7 -print_certs`", c.SandboxCAFile)
+	case bytes.Count(text, begin) > bytes.Count(out, begin):
+		return "", fmt.Errorf("sandbox-ca-file %s: one of its certificates is damaged", c.SandboxCAFile)
+	case len(out) > maxSandboxCA:
+		return "", fmt.Errorf("sandbox-ca-file %s: it has more than 64 KiB of certificates; omit the public CAs", c.SandboxCAFile)
 	}
 	return string(out), nil
 }

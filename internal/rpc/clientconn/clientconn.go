@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 // guestPort is the port of the guest agent.
@@ -55,7 +56,7 @@ func NewTrusting(caFile, base, key, sandboxes string) *Conn {
 		if err != nil {
 			roots = x509.NewCertPool()
 		}
-		roots.AppendCertsFromPEM(text)
+		roots.AppendCertsFromPEM(textfile.PEM(text))
 		transport.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	}
 	base = choose(base, transport.Clone())
