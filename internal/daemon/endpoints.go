@@ -173,6 +173,7 @@ func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
 	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
 	if s != nil {
 		upgrades{d}.relay(s).Handle(mux)
+		upgrade.HandleRotated(mux, s.Routing.Rotated)
 		join.HandleApproval(mux, s.Servers, s.files.audit.Add)
 	}
 }

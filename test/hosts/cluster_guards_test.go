@@ -19,10 +19,10 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// getWithToken returns the status and the body of a guest's response, or 0 and an error's text. target is PORT/PATH.
-func getWithToken(ctx context.Context, proxy *harness.Machine, id, target, token string) (status int, body string) {
+// postWithToken returns the status and the body of a guest's response, or 0 and an error's text. target is PORT/PATH.
+func postWithToken(ctx context.Context, proxy *harness.Machine, id, target, token string) (status int, body string) {
 	port, path, _ := strings.Cut(target, "/")
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1:3002/"+path, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:3002/"+path, http.NoBody)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -50,10 +50,10 @@ func TestTokenRotation(t *testing.T) {
 	check := func() {
 		t.Helper()
 		for _, port := range types.PrivilegedPorts() {
-			path := strconv.Itoa(int(port)) + map[uint16]string{types.AgentPort: "/envs", types.InterpreterPort: "/contexts"}[port]
-			for token, want := range map[string]int{before.AccessToken: http.StatusUnauthorized, after.AccessToken: http.StatusOK} {
+			path := strconv.Itoa(int(port)) + map[uint16]string{types.AgentPort: "/files", types.InterpreterPort: "/execute"}[port]
+			for token, want := range map[string]int{before.AccessToken: http.StatusUnauthorized, after.AccessToken: http.StatusBadRequest} { // it has no body
 				harness.Eventually(t, func(ctx context.Context) error {
-					if status, body := getWithToken(ctx, proxy, before.ID, path, token); status != want {
+					if status, body := postWithToken(ctx, proxy, before.ID, path, token); status != want {
 						return &responseError{status, path + " " + body}
 					}
 					return nil
@@ -61,7 +61,7 @@ func TestTokenRotation(t *testing.T) {
 			}
 		}
 		for token, want := range map[string]string{after.AccessToken: "", "the application's own": "the application's own"} {
-			if status, got := getWithToken(t.Context(), proxy, before.ID, "8000/token", token); status != http.StatusOK || got != want {
+			if status, got := postWithToken(t.Context(), proxy, before.ID, "8000/token", token); status != http.StatusOK || got != want {
 				t.Errorf("the application received %q (status %d), want %q", got, status, want)
 			}
 		}

@@ -80,7 +80,7 @@ func TestCheckDowngrade(t *testing.T) {
 	mustRun(t, m, "project", "set-egress", "course", "--no-internet")
 	mustRun(t, m, "image", "add", "small", smallDisk(t))
 	for _, args := range [][]string{{"plain"}, {"closed", "--no-internet"}, {"efi", "--firmware", "uefi"}} {
-		mustRun(t, m, append([]string{"vm", "create", "--image", "small", "--memory", "64MiB", "--disk", "64MiB", "--no-start"}, args...)...)
+		mustRun(t, m, append([]string{"vm", "create", "--image", "small", "--memory", "64MiB", "--disk", "64MiB", "--off"}, args...)...)
 	}
 	out, code := try(t, m, "upgrade", "--check-downgrade", "0.2")
 	for _, want := range []string{"cannot read its checkpoints", "closed gets internet access", "efi loses its hardware settings", "course loses its ceiling"} {
@@ -91,6 +91,11 @@ func TestCheckDowngrade(t *testing.T) {
 	}
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3.0")
 	hasAll(t, out, code, 0, "affects no object")
-	out, code = try(t, m, "upgrade", "--check-downgrade", "latest")
-	hasAll(t, out, code, 2, "must be 0.1")
+	id := cliOn(t, m, "sandbox", "rotate-token", cliOn(t, m, "sandbox", "create"))
+	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3")
+	hasAll(t, out, code, 6, id+" accepts its first tokens again")
+	for _, release := range []string{"latest", ""} {
+		out, code = try(t, m, "upgrade", "--check-downgrade", release)
+		hasAll(t, out, code, 2, "must be 0.1")
+	}
 }

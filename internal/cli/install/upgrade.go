@@ -23,6 +23,7 @@ import (
 type upgradeFlags struct {
 	to, downgrade string
 	yes, dryRun   bool
+	checks        bool
 	noBackup      bool
 	finish        bool
 	healthTimeout time.Duration
@@ -53,7 +54,10 @@ func (ic commands) upgradeCommand() *cobra.Command {
 			"then exits with code 6.",
 		Example: "  sudo cloister upgrade --to ./cloister --dry-run\n  sudo cloister upgrade --to ./cloister\n  sudo cloister upgrade --finish",
 		Args:    command.Exactly(0, "no arguments"),
-		RunE:    func(c *cobra.Command, _ []string) error { return ic.runUpgrade(c.Context(), &f) },
+		RunE: func(c *cobra.Command, _ []string) error {
+			f.checks = c.Flags().Changed("check-downgrade")
+			return ic.runUpgrade(c.Context(), &f)
+		},
 	}
 	c.Flags().StringVar(&f.to, "to", "", "`file` with the new cloister binary")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print the plan without changing anything")
@@ -121,7 +125,7 @@ func (ic commands) runUpgrade(ctx context.Context, f *upgradeFlags) error {
 	if f.finish {
 		return ic.finishUpgrade(ctx)
 	}
-	if f.downgrade != "" {
+	if f.checks {
 		return ic.checkDowngrade(ctx, f.downgrade)
 	}
 	return ic.upgradeTo(ctx, f)

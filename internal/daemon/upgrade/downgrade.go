@@ -2,8 +2,10 @@ package upgrade
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"regexp"
 	"strconv"
 
@@ -28,6 +30,17 @@ type downgrade struct {
 	api    *client.Client
 	minor  int
 	losses []Loss
+	// rotated has the IDs of the sandboxes whose tokens were rotated.
+	rotated map[string]bool
+}
+
+const rotatedPath = "/daemon/rotated-sandboxes"
+
+// HandleRotated serves the set of sandboxes with rotated tokens to CheckDowngrade. Only root may reach mux.
+func HandleRotated(mux *http.ServeMux, rotated func() map[string]bool) {
+	mux.HandleFunc("GET "+rotatedPath, func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(rotated()) // the client has left
+	})
 }
 
 // add records a loss if the object uses a feature of the release 0.since.
@@ -49,6 +62,9 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	d.minor, _ = strconv.Atoi(m[1]) // one digit
 	d.add(4, cfg.ChosenOverlay() != "", Loss{Kind: "setting", Name: "overlay-range", Effect: "returns to the default, unless you set it to " + cfg.OverlayRange})
 	d.add(4, cfg.ApproveServers, Loss{Kind: "setting", Name: "approve-servers", Effect: "is unknown, so new servers need no approval"})
+	if err := local(cfg.DataDir, rotatedPath).call(ctx, http.MethodGet, nil, nil, &d.rotated); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
+		return nil, fmt.Errorf("check the downgrade: %w", err)
+	}
 	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes} {
 		if err := check(ctx); err != nil {
 			return nil, fmt.Errorf("check the downgrade: %w", err)
@@ -61,7 +77,7 @@ func (d *downgrade) checkCluster(ctx context.Context) error {
 	st, statusErr := d.api.GetStatus(ctx)
 	all, err := d.api.ListServers(ctx)
 	d.add(3, len(all.Servers) > 1, Loss{Kind: "cluster", Effect: "does not start, because it has several servers"})
-	d.add(3, !st.UpgradePending, Loss{Kind: "cluster", Effect: "cannot read its checkpoints, because they have a newer format"})
+	d.add(3, !st.UpgradePending, Loss{Kind: "cluster", Effect: "cannot read its checkpoints, because the cluster writes a newer format; this rules out the downgrade"})
 	d.add(3, st.RestorePending, Loss{Kind: "cluster", Effect: "deletes the snapshots that are newer than the restored backup"})
 	return errors.Join(statusErr, err)
 }
@@ -103,6 +119,7 @@ func (d *downgrade) checkSandboxes(ctx context.Context) error {
 			return err
 		}
 		rules := &s.Egress
+		d.add(4, d.rotated[s.ID], Loss{"sandbox", s.Project, s.ID, "accepts its first tokens again"})
 		d.add(2, len(s.Volumes) > 0, Loss{"sandbox", s.Project, s.ID, "loses its volumes"})
 		d.add(3, len(rules.Allow)+len(rules.Deny)+len(rules.InjectHosts) > 0 || rules.Proxied, Loss{"sandbox", s.Project, s.ID, "loses its outbound rules, and all internet access"})
 	}

@@ -77,6 +77,15 @@ func (rt *Router) RotateTokens(ctx context.Context, box *types.Sandbox) error {
 	return nil
 }
 
+// Rotated returns the sandboxes whose tokens were rotated. Some may have ended.
+func (rt *Router) Rotated() map[string]bool {
+	all := map[string]bool{}
+	for id := range rt.rotations.secrets.Range {
+		all[fmt.Sprint(id)] = true
+	}
+	return all
+}
+
 // Run deletes the secrets of the sandboxes that are gone in two consecutive checks, until ctx is done.
 func (rt *Router) Run(ctx context.Context) {
 	const interval = time.Hour
