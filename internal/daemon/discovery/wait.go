@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -170,7 +171,7 @@ const quietJoin = 30 * time.Second
 func (w *waiting) join(ctx context.Context, servers []string, r *Record, seat uint32) error {
 	began := time.Now()
 	notify := func(message string) {
-		if time.Since(began) > quietJoin {
+		if time.Since(began) > quietJoin || strings.Contains(message, "server approve") { // the operator must act
 			w.setStatus("found a cluster; " + message)
 		}
 	}
