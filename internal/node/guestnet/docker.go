@@ -50,7 +50,9 @@ func (m *Manager) syncForwardChain(ctx context.Context, tool string, allow bool)
 		if _, err := iptables(ctx, tool, change); err != nil {
 			return err
 		}
-		m.log.InfoContext(ctx, "exemption from Docker's forward policy changed", slog.String("command", tool+" "+change))
+		if allow {
+			m.log.InfoContext(ctx, "exemption from Docker's forward policy added", slog.String("command", tool+" "+change))
+		}
 	}
 	return nil
 }
