@@ -17,7 +17,7 @@ func TestDrainPlan(t *testing.T) {
 	run("vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
 
 	out, code := try(t, m, "node", "drain", m.Name, "--dry-run")
-	hasAll(t, out, code, 0, plain, "sandbox "+mounter+" stays", "VM one stays", "volume busy stays", "volume idle moves")
+	hasAll(t, out, code, 0, plain, "sandbox "+mounter+" stays", "VM one stays", "volume busy stays", "volume idle moves", "no other node is ready")
 	out, code = try(t, m, "node", "drain", m.Name, "--dry-run", "--force")
 	hasAll(t, out, code, 0, "sandbox "+mounter+" is killed", "volume busy moves")
 	if out, _ = m.CLI(t.Context(), "node", "drain", m.Name, "--dry-run", "-o", "json"); strings.Contains(out, mounter) {

@@ -38,6 +38,10 @@ func DrainList(ctx context.Context, a *command.App, node string, force bool) err
 	if err != nil {
 		notes = append(notes, "warning: the plan may lack VMs or volumes: "+err.Error())
 	}
+	isTarget := func(other client.Node) bool { return other.ID != n.ID && other.State == "ready" && !other.Cordoned }
+	if nodes, err := own.ListNodes(ctx); err == nil && !slices.ContainsFunc(nodes, isTarget) {
+		notes = append(notes, "warning: nothing can move now, because no other node is ready and uncordoned")
+	}
 	defer a.Notes(notes...)
 	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return len(s.Volumes) > 0 })
 	return a.Print(all, func(w io.Writer) { sandboxTable(w, all, command.NodesByID{n.ID: n.Name}) })
