@@ -35,13 +35,16 @@ func TestServerRepair(t *testing.T) {
 	})
 	awaitSameAudit(t, c.Servers...)
 
-	for _, fault := range []struct{ script, cause string }{
-		{"rm -r server; mv ../older server", "rollback of a disk snapshot"},
-		{"for f in server/store/member/wal/*.wal; do yes | dd of=$f bs=512 seek=1 count=1 conv=notrunc status=none; done", ""},
+	for _, fault := range []struct {
+		script, cause string
+		code          int
+	}{
+		{"rm -r server; mv ../older server", "rollback of a disk snapshot", 1},
+		{"for f in server/store/member/wal/*.wal; do yes | dd of=$f bs=512 seek=1 count=1 conv=notrunc status=none; done", "", 4},
 	} {
 		stopAndRun(fault.script)
 		out, code := m.AgainUntilExit(t.Context())
-		hasAll(t, out, code, 1, fault.cause, "--role server --replace")
+		hasAll(t, out, code, fault.code, fault.cause, "--role server --replace")
 		out, code = try(t, m, "doctor")
 		hasAll(t, out, code, 1, "fail store", fault.cause, "--role server --replace")
 		out, code = joinServer(t, c.Server, m, c.Token("server", "--replace").Text)
