@@ -33,10 +33,10 @@ const (
 	tail = 6000 // characters of the console to show on failure
 
 	// The tag adds the tests that need cgroup v2. leaveOut skips tests that are unrelated to cgroups and slow in the VM: those that need
-	// the go command or reflinks, and those that check mounts and checkpoints in more detail than TestEngine and TestRestoredLimits. The
+	// the repository or reflinks, and those that check mounts and checkpoints in more detail than TestEngine and TestRestoredLimits. The
 	// pattern with a slash must be last, because later patterns would not match top-level tests.
 	testTag  = "cgroup2"
-	leaveOut = "^TestFilterVersion$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestFileLimit$|^TestHoarding|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestMount|BetweenGuests$|^TestLocksOverPause$|^TestGenerations|^TestSparseMemory$|OfABusyGuest$|^TestRecording|OnXFS$|/^shared$"
+	leaveOut = "^TestFilterVersion$|SecurityModel$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestFileLimit$|^TestHoarding|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestMount|BetweenGuests$|^TestLocksOverPause$|^TestGenerations|^TestSparseMemory$|OfABusyGuest$|^TestRecording|OnXFS$|/^shared$"
 	// parked selects the conformance tests in which the cgroups of prestarted sentries are handled differently.
 	parked = "^TestEngineParked$/^(Lifecycle|BrokenSpec|RestartAdopts|RestartFindsRemains|CancelledStartLeavesNothing|Stats|SaveMemory)$"
 )
