@@ -229,6 +229,8 @@ func (m *manual) oneHost(t *testing.T) {
 
 	m.installUnit(t, h)
 	id := h.ok("cloister sandbox create --timeout 1h")
+	h.ok("mkdir -p /usr/local/share/ca-certificates; cp /var/lib/cloister/tls/ca.pem /home/ada/company.crt") // the lab empties /usr/local
+	m.find(t, "http-proxy", "update-ca-certificates").then("test -e /etc/ssl/certs/company.pem").rest(h)
 	m.find(t, "upgrade", "install -m 755").rest(h, "stopped cloister.service", "Cloister is ready")
 	m.find(t, "upgrade", "cloister status").rest(h)
 	m.find(t, "upgrade", "template_outdated").rest(h)
@@ -358,4 +360,11 @@ func (m *manual) launch(t *testing.T) {
 	b.next(hosts[2])
 	hosts[0].await("cloister node ls", `(?s)node2\s+ready.*node3\s+ready`)
 	m.find(t, "launch", "status --peers").rest(hosts[0], "node3")
+
+	for _, h := range hosts {
+		h.ok("cloister down")
+	}
+	hosts[1].ok("cloister down --purge --force --yes")
+	m.find(t, "launch", "--create").rest(hosts[1])
+	hosts[1].await("cloister node ls", `node2\s+ready`)
 }
