@@ -28,7 +28,7 @@ const (
 	prestartTTL = time.Hour
 )
 
-// prestartedSentry is a prestarted sentry that is waiting for its assignment. It runs as the user nobody in an empty network namespace, and is used
+// prestartedSentry is a prestarted sentry that is waiting for its assignment. It runs unprivileged in an empty network namespace, and is used
 // for only one guest.
 type prestartedSentry struct {
 	id         types.SandboxID

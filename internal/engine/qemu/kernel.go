@@ -25,7 +25,7 @@ func requiredModules() []string {
 	return []string{"virtio_pci", "virtio_blk", "virtio_net", "virtio_rng", "erofs", "ext4", "overlay", "tcp_diag"}
 }
 
-// prepareBootFiles stores a kernel and its initramfs where the user nobody can read them. Running guests may have booted from other files.
+// prepareBootFiles stores a kernel and its initramfs where QEMU's user can read them. Running guests may have booted from other files.
 func (e *Engine) prepareBootFiles() (bootFiles, error) {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // cannot fail with a valid pointer

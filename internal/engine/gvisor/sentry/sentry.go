@@ -117,7 +117,7 @@ func unpack(packed []byte, path string) error {
 
 // write stores a binary. No process is started meanwhile: one that inherited the open file would keep it from being executed.
 func write(path string, r io.Reader) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil { //nolint:gosec // the sentry runs as the user nobody
+	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil { //nolint:gosec // the sentry runs as another user
 		return err
 	}
 	syscall.ForkLock.RLock()
