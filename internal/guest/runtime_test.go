@@ -27,7 +27,10 @@ func runAsAllocator() {
 }
 
 func TestOnlyAllocationsStartCollections(t *testing.T) {
-	out, err := exec.CommandContext(t.Context(), os.Args[0], asAllocator).Output()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], asAllocator)
+	// The pacer decides when a collection starts. How far the heap grows during a concurrent one depends on the host's scheduler.
+	cmd.Env = append(os.Environ(), "GODEBUG=gcstoptheworld=1")
+	out, err := cmd.Output()
 	var percent, peakMiB, collections int
 	if err == nil {
 		_, err = fmt.Sscan(string(out), &percent, &peakMiB, &collections)
