@@ -174,6 +174,9 @@ func (w *waits) wake(ctx context.Context, id types.SandboxID) (types.Route, erro
 	route, _, err := w.waking.Do(ctx, id, func(ctx context.Context) (types.Route, error) {
 		ctx, cancel := context.WithTimeout(ctx, w.timeout)
 		defer cancel()
+		if route, err := w.router.Route(ctx, id); err == nil && route.State == types.StateRunning {
+			return route, nil // a resume has finished since the caller's lookup
+		}
 		route, err := w.router.Wake(ctx, id)
 		w.metrics.woken(err)
 		return route, err

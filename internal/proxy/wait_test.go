@@ -134,6 +134,17 @@ func TestWakeOnce(t *testing.T) {
 	}
 }
 
+// TestNoWakeAfterResume resumes a sandbox just after a request has seen it paused.
+func TestNoWakeAfterResume(t *testing.T) {
+	r := newRig(t, nil)
+	r.listen(t, testID, 8000, echoRequestLine("awake"))
+	r.set(testID, wakeable())
+	r.onRoute = sync.OnceFunc(func() { r.set(testID, types.Route{State: types.StateRunning, Generation: 3}) })
+	if res, _ := r.get(t, "/", toGuest("8000")...); res.StatusCode != http.StatusOK || r.wakes.Load() != 0 {
+		t.Errorf("status %d after %d wakes, want 200 after none", res.StatusCode, r.wakes.Load())
+	}
+}
+
 // TestWakeFails checks the response when a paused sandbox cannot be resumed.
 func TestWakeFails(t *testing.T) {
 	tests := []struct {
