@@ -17,6 +17,7 @@ import (
 	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -89,7 +90,7 @@ func (p *placeholder) await(sock int, l *runscboot.Loader) (*assignment, error) 
 		if err != nil {
 			return nil, fmt.Errorf("duplicate the socket of a mount: %w", err)
 		}
-		files := mountFiles.of(l)
+		files := private.LoaderMountFiles.Of(l)
 		*files = append(*files, fd.New(to))
 	}
 	return &o, p.apply(l, &o)
@@ -109,10 +110,10 @@ func (p *placeholder) apply(l *runscboot.Loader, o *assignment) (err error) {
 	tmpfs.SetTotalHostMem(sentryusage.MaximumTotalMemoryBytes)
 	watching.resize(o.MemoryBytes, o.GroupBytes)
 	*p.spec = *o.Spec
-	first := firstProcess.of(l)
+	first := private.LoaderFirstProcess.Of(l)
 	first.Argv, first.Envv = o.Spec.Process.Args, o.Spec.Process.Env
 	first.UTSNamespace.RestoreSpecValues(o.Spec.Hostname, o.Spec.Domainname)
-	*mountConfigs.of(l) = o.Mounts
-	*mountHints.of(l), err = runscboot.NewPodMountHints(o.Spec)
+	*private.LoaderMountConfs.Of(l) = o.Mounts
+	*private.LoaderMountHints.Of(l), err = runscboot.NewPodMountHints(o.Spec)
 	return err
 }

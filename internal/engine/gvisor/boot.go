@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	_ "unsafe" // for go:linkname
 
 	"github.com/google/subcommands"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
@@ -24,7 +23,6 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/hostmm"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
-	"gvisor.dev/gvisor/pkg/timing"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/cmd/sandboxsetup"
 	"gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd"
@@ -37,6 +35,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
 
@@ -55,11 +54,6 @@ type bootCommand struct {
 
 // exitFailed is the exit code of a sentry that has failed itself. gVisor uses the same code.
 const exitFailed = 128
-
-// setUpChroot gives the process an empty root with its own /proc.
-//
-//go:linkname setUpChroot gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd.setUpChroot
-func setUpChroot(spec *specs.Spec, conf *config.Config, timer *timing.Timer) error
 
 // Execute implements subcommands.Command.
 func (b *bootCommand) Execute(_ context.Context, f *flag.FlagSet, args ...any) subcommands.ExitStatus {
@@ -82,7 +76,7 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 	if err != nil {
 		return err
 	}
-	if err := setUpChroot(args.Spec, conf, args.StartupTimer); err != nil {
+	if err := private.SetUpChroot(args.Spec, conf, args.StartupTimer); err != nil {
 		return fmt.Errorf("set up chroot: %w", err)
 	}
 	if err := sandboxsetup.ApplyCapsAllThreads(&specs.LinuxCapabilities{}, args.StartupTimer); err != nil {
@@ -101,13 +95,13 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 	}
 	l.PreSeccompCallback = assertNoProc
 	restore := &mapped.Restore{}
-	(*controlServer.of(l)).Register(restore)
-	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, *restoredMemory.of(l)) })
+	controlServer(l).Register(restore)
+	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, restoredMemory(l)) })
 	if err := b.awaitStart(l, args, number(f, "start-sync-fd")); err != nil {
 		return err
 	}
 	if err := b.prepareGuest(l, args.Spec, restore); err != nil {
-		*startResult.of(l) <- err
+		*private.ManagerStartResult.Of(managerOf(l)) <- err
 		time.Sleep(endWait) //nolint:forbidigo // lets the daemon receive the response before the process exits
 		return err
 	}
@@ -120,36 +114,36 @@ func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitS
 
 // prepareGuest completes a kernel that is created or loaded, before any task runs.
 func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *mapped.Restore) error {
-	memory, err := mapped.Begin(*guestKernel.of(l), checkpointerOf(l), restore)
+	memory, err := mapped.Begin(kernelOf(l), managerOf(l), restore)
 	if err != nil {
 		return err
 	}
-	(*controlServer.of(l)).Register(memory)
-	watching.disk.Booting = (*guestKernel.of(l)).GlobalInit() == nil
-	compat.Restored(*guestKernel.of(l))
-	tuning.CalibrateSoon((*guestKernel.of(l)).Timekeeper())
-	(*controlServer.of(l)).Register(b.first)
-	b.directories.Kernel = *guestKernel.of(l)
-	(*controlServer.of(l)).Register(b.directories)
-	(*controlServer.of(l)).Register(&watching.heap)
-	(*controlServer.of(l)).Register(&Pauses{*guestKernel.of(l)})
-	(*controlServer.of(l)).Register(mounts.NewGuest(func() *kernel.Kernel { return *guestKernel.of(l) }, *containerName.of(l)))
+	controlServer(l).Register(memory)
+	watching.disk.Booting = kernelOf(l).GlobalInit() == nil
+	compat.Restored(kernelOf(l))
+	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
+	controlServer(l).Register(b.first)
+	b.directories.Kernel = kernelOf(l)
+	controlServer(l).Register(b.directories)
+	controlServer(l).Register(&watching.heap)
+	controlServer(l).Register(&Pauses{kernelOf(l)})
+	controlServer(l).Register(mounts.NewGuest(func() *kernel.Kernel { return kernelOf(l) }, *private.LoaderContainerName.Of(l)))
 	shared := map[string]bool{}
-	for _, hint := range (*mountHints.of(l)).Mounts {
+	for _, hint := range (*private.LoaderMountHints.Of(l)).Mounts {
 		shared[hint.Mount.Source] = hint.Share.String() == sharedMount
 	}
 	if spec.Annotations[loadOnlyAnnotation] != "" {
-		(*guestKernel.of(l)).Pause() // never undone
+		kernelOf(l).Pause() // never undone
 		return nil
 	}
-	return mounts.Begin(*guestKernel.of(l), shared)
+	return mounts.Begin(kernelOf(l), shared)
 }
 
 // awaitStart reports that the sentry is ready and waits for the start signal. A prestarted sentry receives its assignment in between.
 func (b *bootCommand) awaitStart(l *runscboot.Loader, args *runscboot.Args, ready int) error {
 	parked := b.assignSock >= 0
 	if parked {
-		if err := tuning.Ahead((*guestKernel.of(l)).Platform); err != nil {
+		if err := tuning.Ahead(kernelOf(l).Platform); err != nil {
 			return err
 		}
 		if err := warmUpDecoder(); err != nil {

@@ -1,14 +1,10 @@
 package gvisor
 
 import (
-	"errors"
 	"fmt"
 	"os"
-	"reflect"
-	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
-	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 	"gvisor.dev/gvisor/pkg/fspath"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
@@ -19,6 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // The contents of a guest's files are on disk, but their names and inodes are in the sentry's heap, and killing a process does
@@ -64,8 +61,11 @@ func (w *memoryWatch) prepareDisk(t *kernel.Task) {
 
 // diskOf returns the upper layer of fs, if that is the guest's root.
 func diskOf(fs *vfs.Filesystem) (vfs.VirtualDentry, bool) {
-	opts := privateField[overlay.FilesystemOptions](fs.Impl(), "opts")
-	if opts == nil || !opts.UpperRoot.Ok() {
+	if !private.OverlayOptions.In(fs.Impl()) {
+		return vfs.VirtualDentry{}, false
+	}
+	opts := private.OverlayOptions.Of(fs.Impl())
+	if !opts.UpperRoot.Ok() {
 		return vfs.VirtualDentry{}, false
 	}
 	file := tmpfs.MemoryFileOf(opts.UpperRoot.Mount().Filesystem())
@@ -79,10 +79,7 @@ func isDisk(fs *vfs.Filesystem) bool {
 
 func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
 	fs := upper.Mount().Filesystem().Impl()
-	limit, used := privateField[uint64](fs, "maxInodes"), privateField[atomicbitops.Uint64](fs, "inodesUsed")
-	if limit == nil || used == nil {
-		return errors.New("gVisor's tmpfs has other fields")
-	}
+	limit, used := private.TmpfsMaxInodes.Of(fs), private.TmpfsInodesUsed.Of(fs)
 	if *limit == 0 {
 		// The overlay panics if it cannot create a whiteout. All whiteouts share one inode that is never freed, so create it now.
 		files, root := t.Kernel().VFS(), auth.NewRootCredentials(t.Kernel().RootUserNamespace())
@@ -96,18 +93,6 @@ func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
 	}
 	*limit = max(most, used.Load())
 	return nil
-}
-
-// privateField returns an unexported field of the struct that of points to, or nil if it has no such field of type T.
-func privateField[T any](of any, name string) *T {
-	v := reflect.Indirect(reflect.ValueOf(of))
-	if v.Kind() != reflect.Struct {
-		return nil
-	}
-	if v = v.FieldByName(name); !v.CanAddr() || v.Type() != reflect.TypeFor[T]() {
-		return nil
-	}
-	return (*T)(unsafe.Pointer(v.UnsafeAddr())) //nolint:gosec // the type was checked
 }
 
 // guardMetadata wraps the system calls that add metadata. Hard links, extended attributes, long names and the guest's own tmpfs

@@ -17,6 +17,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // Each tmpfs mount has its own size, so several can fill the guest's memory, and killing a process frees none of it.
@@ -93,9 +94,7 @@ func (m *tmpfsMounts) discover(t *kernel.Task, memory int64) {
 	found := make(map[*vfs.Filesystem]tmpfsMount)
 	for _, fs := range t.Kernel().VFS().GetFilesystems() {
 		if isTmpfsMount(t.Kernel(), fs) {
-			if one, ok := tmpfsMountOf(fs, memory); ok {
-				found[fs] = one
-			}
+			found[fs] = tmpfsMountOf(fs, memory)
 		}
 		fs.DecRef(t)
 	}
@@ -117,16 +116,16 @@ func (m *tmpfsMounts) addSegments(tasks ...*kernel.Task) {
 }
 
 // tmpfsMountOf takes a mount's size from its options, because a checkpoint contains the lowered one.
-func tmpfsMountOf(fs *vfs.Filesystem, memory int64) (tmpfsMount, bool) {
+func tmpfsMountOf(fs *vfs.Filesystem, memory int64) tmpfsMount {
 	one := tmpfsMount{
-		used: privateField[atomicbitops.Uint64](fs.Impl(), "pagesUsed"), max: privateField[uint64](fs.Impl(), "maxSizeInPages"),
+		used: private.TmpfsPagesUsed.Of(fs.Impl()), max: private.TmpfsMaxPages.Of(fs.Impl()),
 		size: uint64(memory) / 2 / hostarch.PageSize, //nolint:gosec // positive
 	}
 	if text, ok := vfs.GenericParseMountOptions(fs.Impl().MountOptions())["size"]; ok {
 		kib, _ := strconv.ParseUint(strings.TrimSuffix(text, "k"), 10, 64) // 0 means no limit
 		one.size = cmp.Or(kib/(hostarch.PageSize>>10), math.MaxInt64)
 	}
-	return one, one.used != nil && one.max != nil
+	return one
 }
 
 // resize lets each mount grow by what is left of the common limit, and returns that in bytes.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -14,40 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
 )
-
-// TestLoaderFields checks that the loader fields that a prestarted sentry modifies exist in the current gVisor version.
-func TestLoaderFields(t *testing.T) {
-	loaderFieldIs(t, firstProcess)
-	loaderFieldIs(t, mountConfigs)
-	loaderFieldIs(t, mountFiles)
-	loaderFieldIs(t, containerName)
-	loaderFieldIs(t, mountHints)
-	loaderFieldIs(t, guestKernel)
-	loaderFieldIs(t, controlServer)
-	loaderFieldIs(t, startResult)
-	loaderFieldIs(t, restoredMemory)
-}
-
-func loaderFieldIs[T any](t *testing.T, f loaderField[T]) {
-	t.Helper()
-	at := reflect.TypeFor[runscboot.Loader]()
-	for _, name := range f {
-		if at.Kind() == reflect.Pointer {
-			at = at.Elem()
-		}
-		field, ok := at.FieldByName(name)
-		if !ok {
-			t.Errorf("gVisor's loader has no field %v", f)
-			return
-		}
-		at = field.Type
-	}
-	if at != reflect.TypeFor[T]() {
-		t.Errorf("%v of gVisor's loader is %v; want %v", f, at, reflect.TypeFor[T]())
-	}
-}
 
 // TestPrestart checks that a guest uses a prestarted sentry with the same CPU count, and that StopPrestarted deletes the rest.
 func TestPrestart(t *testing.T) {

@@ -1,10 +1,9 @@
 package gvisor
 
 import (
-	_ "unsafe" // for the linked name
-
-	"gvisor.dev/gvisor/pkg/seccomp/precompiledseccomp"
 	"gvisor.dev/gvisor/runsc/boot/filter"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // Compiling the seccomp filter costs each sentry about 10 ms of CPU time. The gVisor module has no precompiled filters and no API to add
@@ -12,19 +11,13 @@ import (
 //
 //go:generate env CGO_ENABLED=0 go run ./seccompgen seccomp_amd64.go
 
-// filterTable is gVisor's table of filters by their options.
-//
-//go:linkname filterTable gvisor.dev/gvisor/runsc/boot/filter.precompiledPrograms
-//nolint:gochecknoglobals // gVisor's own variable
-var filterTable map[string]precompiledseccomp.Program
-
 // registerSeccomp adds our filters to gVisor's table.
 func registerSeccomp() {
 	filter.GetPrecompiled("") // makes the table
-	if filterTable == nil {
+	if private.Filters == nil {
 		return
 	}
 	for _, p := range filters() {
-		filterTable[p.Name] = p
+		private.Filters[p.Name] = p
 	}
 }

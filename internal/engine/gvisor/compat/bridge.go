@@ -1,12 +1,11 @@
 package compat
 
 import (
-	"reflect"
-	"sync"
-
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // bridgeFilter passes a bridge's network stack only the frames that are addressed to the bridge. gVisor's bridges pass up every frame,
@@ -55,12 +54,9 @@ func unfilterBridgeFrames(bridge *stack.BridgeEndpoint) {
 
 // redirect replaces a bridge's dispatcher.
 func redirect(bridge *stack.BridgeEndpoint, change func(stack.NetworkDispatcher) stack.NetworkDispatcher) {
-	lock, _ := reflect.TypeAssert[sync.Locker](hidden(bridge, "mu").Addr())
+	lock := private.BridgeMu.Locker(bridge)
 	lock.Lock()
 	defer lock.Unlock()
-	field := hidden(bridge, "dispatcher")
-	now, _ := reflect.TypeAssert[stack.NetworkDispatcher](field)
-	if next := change(now); next != now {
-		field.Set(reflect.ValueOf(next))
-	}
+	dispatcher := private.BridgeDispatcher.Of(bridge)
+	*dispatcher = change(*dispatcher)
 }

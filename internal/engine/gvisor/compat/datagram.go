@@ -1,9 +1,7 @@
 package compat
 
 import (
-	"sync"
 	"time"
-	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
@@ -13,6 +11,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // fragmentable clears the don't-fragment bit on new datagram sockets. gVisor sets it as Linux does, but has no path MTU discovery, so large
@@ -34,11 +34,6 @@ func fragmentable(call kernel.SyscallFn) kernel.SyscallFn {
 	}
 }
 
-// releaseFragments drops packets whose reassembly has timed out. The caller holds the lock of the argument.
-//
-//go:linkname releaseFragments gvisor.dev/gvisor/pkg/tcpip/network/internal/fragmentation.(*Fragmentation).releaseReassemblersLocked
-func releaseFragments(unsafe.Pointer)
-
 // Restored repairs the network stack of a kernel that may have been restored from a checkpoint.
 func Restored(k *kernel.Kernel) {
 	if s, ok := k.RootNetworkNamespace().Stack().(*netstack.Stack); ok {
@@ -50,19 +45,19 @@ func Restored(k *kernel.Kernel) {
 // repairReassembly restores the lock and callback of the reassembly timer, which gVisor does not save. Without them the sentry would crash 30
 // seconds after the first fragment.
 func repairReassembly(s *stack.Stack) {
-	for _, number := range []tcpip.NetworkProtocolNumber{header.IPv4ProtocolNumber, header.IPv6ProtocolNumber} {
+	for number, field := range map[tcpip.NetworkProtocolNumber]private.Opaque{header.IPv4ProtocolNumber: private.IPv4Fragments, header.IPv6ProtocolNumber: private.IPv6Fragments} {
 		protocol := s.NetworkProtocolInstance(number)
 		if protocol == nil {
 			continue
 		}
-		at := hidden(protocol, "fragmentation")
+		at := field.Value(protocol)
 		fragments := at.Interface()
-		mu, job := hidden(fragments, "mu").Addr().Interface().(sync.Locker), hidden(fragments, "releaseJob").Interface().(*tcpip.Job) //nolint:errcheck,forcetypeassert // covered by TestRestoredFragments
+		mu, job := private.FragmentsMu.Of(fragments), *private.FragmentsJob.Of(fragments)
 		mu.Lock()
-		if hidden(job, "fn").IsNil() {
+		if *private.JobFunc.Of(job) == nil {
 			job.Cancel() // a fragment may already have arrived
-			*job = *tcpip.NewJob(s.Clock(), mu, func() { releaseFragments(at.UnsafePointer()) })
-			if hidden(fragments, "reassemblers").Len() > 0 {
+			*job = *tcpip.NewJob(s.Clock(), mu, func() { private.ReleaseFragments(at.UnsafePointer()) })
+			if private.FragmentsPending.Value(fragments).Len() > 0 {
 				job.Schedule(time.Second)
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"slices"
-	_ "unsafe" // for the linked name
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
@@ -16,13 +15,9 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/socket/netstack"
 	"gvisor.dev/gvisor/pkg/state"
 	"gvisor.dev/gvisor/pkg/syserr"
-)
 
-// netlinkProtocols is gVisor's table of netlink protocols. gVisor's API cannot replace an entry.
-//
-//go:linkname netlinkProtocols gvisor.dev/gvisor/pkg/sentry/socket/netlink.protocols
-//nolint:gochecknoglobals // gVisor's own variable
-var netlinkProtocols map[int]netlink.Provider
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+)
 
 // routeProtocol lets a process add the loopback address in a new network namespace, as bubblewrap does. On Linux that loopback starts
 // without an address. In gVisor it already has one, so adding it fails.
@@ -40,7 +35,7 @@ func (*routeProtocol) StateFields() []string { return (*gvisorRoutes)(nil).State
 
 // installRouteProtocol replaces gVisor's route protocol with routeProtocol, also for restored sockets.
 func installRouteProtocol() {
-	netlinkProtocols[linux.NETLINK_ROUTE] = func(*kernel.Task) (netlink.Protocol, *syserr.Error) { return &routeProtocol{}, nil }
+	private.NetlinkProtocols[linux.NETLINK_ROUTE] = func(*kernel.Task) (netlink.Protocol, *syserr.Error) { return &routeProtocol{}, nil }
 	state.Register((*routeProtocol)(nil))
 }
 

@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
-	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/hostarch"
@@ -20,6 +18,8 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/socket/netstack"
 	"gvisor.dev/gvisor/pkg/state"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // networksKey is the key of the guest's networks in a checkpoint.
@@ -167,15 +167,9 @@ func (n *networks) Restore(*stack.Stack) {
 // dropSavedNetworks removes the reference that StateSave left in a restored stack. Once saveNetworks had replaced that value, the next
 // checkpoint would contain both, and would hang when it paused the stacks for the second time.
 func dropSavedNetworks(s *stack.Stack) {
-	all := (*[]stack.ResumableEndpoint)(hidden(s, "resumableEndpoints").Addr().UnsafePointer())
+	all := private.StackResumable.Of(s)
 	*all = slices.DeleteFunc(*all, func(e stack.ResumableEndpoint) bool {
 		_, ours := e.(*networks)
 		return ours
 	})
-}
-
-// hidden returns a field that gVisor does not export, for reading and writing.
-func hidden(of any, name string) reflect.Value {
-	f := reflect.ValueOf(of).Elem().FieldByName(name)
-	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem() //nolint:gosec // the field's own type
 }

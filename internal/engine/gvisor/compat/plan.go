@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"reflect"
-	_ "unsafe" // for the linked name
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/marshal"
@@ -18,6 +16,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/link/packetsocket"
 	"gvisor.dev/gvisor/pkg/tcpip/link/veth"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // plan describes how to rebuild one of a guest's networks. It omits the uplink, which the host provides.
@@ -58,11 +58,10 @@ func planOf(s *stack.Stack, pairs map[uintptr]int) plan {
 		case *stack.BridgeEndpoint:
 			l.Kind = "bridge"
 			unfilterBridgeFrames(end)
-			learned := hidden(end, "fdbTable")
-			learned.Set(reflect.MakeMap(learned.Type()))
+			clear(*private.BridgeTable.Of(end))
 		case *veth.Endpoint:
 			l.Kind = "veth"
-			shared := hidden(end, "veth").Pointer()
+			shared := private.VethPair.Value(end).Pointer()
 			if pairs[shared] == 0 {
 				pairs[shared] = len(pairs) + 1
 			}
@@ -101,9 +100,9 @@ func innermost(l stack.LinkEndpoint) stack.LinkEndpoint {
 	for {
 		switch outer := l.(type) {
 		case *packetsocket.Endpoint:
-			l, _ = reflect.TypeAssert[stack.LinkEndpoint](hidden(&outer.Endpoint, "child"))
+			l = *private.NestedLink.Of(&outer.Endpoint)
 		case *ethernet.Endpoint:
-			l, _ = reflect.TypeAssert[stack.LinkEndpoint](hidden(&outer.Endpoint, "child"))
+			l = *private.NestedLink.Of(&outer.Endpoint)
 		default:
 			return l
 		}
@@ -188,16 +187,11 @@ func failed(what string, err tcpip.Error) error {
 	return fmt.Errorf("%s: %s", what, err)
 }
 
-// entriesOf returns a rule table in the format that iptables reads.
-//
-//go:linkname entriesOf gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary4
-func entriesOf(s *stack.Stack, name linux.TableName) (linux.KernelIPTGetEntries, linux.IPTGetinfo, error)
-
 // savedTable returns a rule table in the format that iptables writes.
 func savedTable(s *stack.Stack, name string) ([]byte, error) {
 	head := linux.IPTReplace{}
 	copy(head.Name[:], name)
-	entries, info, err := entriesOf(s, head.Name)
+	entries, info, err := private.RuleTable(s, head.Name)
 	if err != nil {
 		return nil, err
 	}

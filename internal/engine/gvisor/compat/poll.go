@@ -1,13 +1,13 @@
 package compat
 
 import (
-	"reflect"
-
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	linuxcalls "gvisor.dev/gvisor/pkg/sentry/syscalls/linux"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // pollWithoutFalseErrors wraps poll and ppoll. gVisor sets POLLERR for a TCP connection that both ends have closed normally.
@@ -40,16 +40,15 @@ func closedNormally(t *kernel.Task, fd int32) bool {
 		return false
 	}
 	defer file.DecRef(t)
-	impl := reflect.ValueOf(file.Impl())
-	if impl.Type().String() != "*netstack.sock" {
+	if !private.SocketEndpoint.In(file.Impl()) {
 		return false
 	}
-	ep, ok := reflect.TypeAssert[*tcp.Endpoint](impl.Elem().FieldByName("Endpoint"))
+	ep, ok := (*private.SocketEndpoint.Of(file.Impl())).(*tcp.Endpoint)
 	if !ok {
 		return false
 	}
 	ep.LockUser()
 	defer ep.UnlockUser()
 	state := ep.EndpointState()
-	return (state == tcp.StateClose || state == tcp.StateTimeWait) && hidden(ep, "hardError").IsNil()
+	return (state == tcp.StateClose || state == tcp.StateTimeWait) && *private.TCPError.Of(ep) == nil
 }

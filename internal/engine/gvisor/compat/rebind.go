@@ -2,7 +2,6 @@ package compat
 
 import (
 	"net/netip"
-	"reflect"
 	"slices"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
@@ -14,6 +13,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/ports"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // A guest gets another address with each restore. gVisor leaves a socket that is bound to the previous address unreachable,
@@ -55,7 +56,7 @@ type rebinder struct{ previous netip.Addr }
 
 // rebindFirst has the stack run a rebinder before it restores any socket.
 func rebindFirst(s *stack.Stack, previous netip.Addr) {
-	pending := hidden(s, "restoredEndpoints").Addr().Interface().(*[]stack.RestoredEndpoint) //nolint:errcheck,forcetypeassert // TestRestoredSocketsFollowTheAddress covers it
+	pending := private.StackRestored.Of(s)
 	*pending = slices.Insert(*pending, 0, stack.RestoredEndpoint(rebinder{previous}))
 }
 
@@ -83,21 +84,21 @@ func endpointInfo(ep stack.TransportEndpoint) (*stack.TransportEndpointInfo, uin
 	if e, ok := ep.(*tcp.Endpoint); ok {
 		return &e.TransportEndpointInfo, e.ID.LocalPort
 	}
-	if reflect.TypeOf(ep).String() != "*udp.endpoint" {
+	if !private.UDPInfo.In(ep) {
 		return nil, 0
 	}
-	info, _ := reflect.TypeAssert[*stack.TransportEndpointInfo](hidden(hidden(ep, "net").Addr().Interface(), "info").Addr())
-	port, _ := reflect.TypeAssert[uint16](hidden(ep, "localPort"))
-	return info, port
+	return private.UDPInfo.Of(ep), *private.UDPPort.Of(ep)
 }
 
 // rebind moves a socket's port reservation and its registration for incoming packets to another address.
 func rebind(s *stack.Stack, ep stack.TransportEndpoint, id stack.TransportEndpointID, to tcpip.Address) tcpip.Error {
 	info, _ := endpointInfo(ep)
 	r := ports.Reservation{Transport: info.TransProto, Addr: id.LocalAddress, Port: id.LocalPort}
-	r.Networks, _ = reflect.TypeAssert[[]tcpip.NetworkProtocolNumber](hidden(ep, "effectiveNetProtos"))
-	r.Flags, _ = reflect.TypeAssert[ports.Flags](hidden(ep, "boundPortFlags"))
-	r.BindToDevice, _ = reflect.TypeAssert[tcpip.NICID](hidden(ep, "boundBindToDevice"))
+	if private.UDPInfo.In(ep) {
+		r.Networks, r.Flags, r.BindToDevice = *private.UDPNetworks.Of(ep), *private.UDPPortFlags.Of(ep), *private.UDPDevice.Of(ep)
+	} else {
+		r.Networks, r.Flags, r.BindToDevice = *private.TCPNetworks.Of(ep), *private.TCPPortFlags.Of(ep), *private.TCPDevice.Of(ep)
+	}
 	s.UnregisterTransportEndpoint(r.Networks, r.Transport, id, ep, r.Flags, r.BindToDevice)
 	s.ReleasePort(r)
 	r.Addr, id.LocalAddress = to, to

@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"reflect"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -11,6 +10,8 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	linuxcalls "gvisor.dev/gvisor/pkg/sentry/syscalls/linux"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // wrapCalls wraps the guest's system calls with the given numbers. The wrapper that is installed last runs first.
@@ -41,7 +42,7 @@ func replaceCall(table *kernel.SyscallTable, n uintptr, fn kernel.SyscallFn) {
 	call := table.Table[n]
 	call.Fn = fn
 	table.Table[n] = call
-	*(*kernel.SyscallFn)(reflect.ValueOf(table).Elem().FieldByName("lookup").Index(int(n)).Addr().UnsafePointer()) = fn
+	private.SyscallLookup.Of(table)[n] = fn
 }
 
 // correctCalls makes system calls behave as on Linux where gVisor's results mislead applications.

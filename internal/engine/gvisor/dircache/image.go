@@ -2,15 +2,12 @@ package dircache
 
 import (
 	"reflect"
-	"unsafe"
 
-	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/erofs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
-)
 
-//go:linkname evictAll gvisor.dev/gvisor/pkg/sentry/fsimpl/erofs.(*filesystem).evictAllCachedDentries
-func evictAll(fs unsafe.Pointer, ctx context.Context) //nolint:revive // the receiver comes first
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+)
 
 // evictImageDentries empties gVisor's own cache of the image's files. It has up to 1,000 dentries with their inodes, and every restore
 // would decode them.
@@ -18,7 +15,7 @@ func evictImageDentries(k *kernel.Kernel) {
 	ctx := k.SupervisorContext()
 	for _, fs := range k.VFS().GetFilesystems() {
 		if fs.FilesystemType().Name() == erofs.Name {
-			evictAll(reflect.ValueOf(fs.Impl()).UnsafePointer(), ctx)
+			private.EvictImageDentries(reflect.ValueOf(fs.Impl()).UnsafePointer(), ctx)
 		}
 		fs.DecRef(ctx)
 	}

@@ -8,16 +8,14 @@
 package inodes
 
 import (
-	"reflect"
 	"sync/atomic"
-	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
-	"gvisor.dev/gvisor/pkg/atomicbitops"
-	"gvisor.dev/gvisor/pkg/sentry/fsimpl/overlay"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // The image's files have the numbers below firstDirectory. All ranges start within 32 bits, for programs that store no more.
@@ -31,18 +29,16 @@ type Disk struct {
 	// Booting means that the guest has no saved processes. It must be set before Begin.
 	Booting bool
 
-	// fs is set if the layers share a device. The other fields are immutable from then on.
+	// fs is set if the layers share a device.
 	fs atomic.Pointer[vfs.Filesystem]
-	// copiedUp and lowers are indexes of the fields of a dentry that each open reads.
-	copiedUp, lowers int
 }
 
 // Begin renumbers the overlay of a booting guest. A restored guest retains the numbers that its processes have seen.
 //
 // Preconditions: t makes the guest's first system call, and no other task is in one.
 func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
-	layers := field[overlay.FilesystemOptions](fs.Impl(), "opts")
-	upper, device := layers.UpperRoot.Mount().Filesystem().Impl(), *field[uint32](fs.Impl(), "dirDevMinor")
+	layers := private.OverlayOptions.Of(fs.Impl())
+	upper, device := layers.UpperRoot.Mount().Filesystem().Impl(), *private.OverlayDevice.Of(fs.Impl())
 	mounts := t.Kernel().GlobalInit().Leader().GetMountNamespace()
 	if mounts == nil {
 		return nil // the guest is exiting
@@ -58,21 +54,18 @@ func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
 		if err != nil {
 			return err
 		}
-		devices := value(fs.Impl(), "lowerDevMinors")
-		key := reflect.NewAt(devices.Type().Key(), unsafe.Pointer(&[2]uint32{image.DevMajor, image.DevMinor})) //nolint:gosec // the key has these two fields
-		devices.SetMapIndex(key.Elem(), reflect.ValueOf(device))
-		*field[uint32](upper, "devMinor") = device
-		field[atomicbitops.Uint64](upper, "nextInoMinusOne").Add(firstWritten)
-		*field[uint64](fs.Impl(), "lastDirIno") += firstDirectory
-		directories := value(fs.Impl(), "dirInoCache")
-		for _, key := range directories.MapKeys() {
-			directories.SetMapIndex(key, reflect.ValueOf(directories.MapIndex(key).Uint()+firstDirectory))
+		(*private.OverlayLowerDevices.Of(fs.Impl()))[private.Device{Major: image.DevMajor, Minor: image.DevMinor}] = device
+		*private.TmpfsDevice.Of(upper) = device
+		private.TmpfsLastIno.Of(upper).Add(firstWritten)
+		*private.OverlayLastDirIno.Of(fs.Impl()) += firstDirectory
+		directories := *private.OverlayDirInos.Of(fs.Impl())
+		for key := range directories {
+			directories[key] += firstDirectory
 		}
 		renumberWritten(layers.UpperRoot.Dentry().Impl())
 		renumberCached(root.Dentry().Impl(), device)
 	}
-	if *field[uint32](upper, "devMinor") == device {
-		d.copiedUp, d.lowers = index(root.Dentry().Impl(), "copiedUp"), index(root.Dentry().Impl(), "lowerVDs")
+	if *private.TmpfsDevice.Of(upper) == device {
 		d.fs.Store(fs)
 	}
 	return nil
@@ -80,10 +73,10 @@ func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
 
 // renumberWritten renumbers a tree of the upper layer, which has mount points and the files of a checkpoint.
 func renumberWritten(dentry any) {
-	inode := value(dentry, "inode").Interface()
-	*field[uint64](inode, "ino") |= firstWritten // hard links share an inode
-	if isDirectory(inode) {
-		for _, child := range value(value(inode, "impl").Interface(), "childMap").Seq2() {
+	inode := private.TmpfsInode.Get(dentry)
+	*private.InodeIno.Of(inode) |= firstWritten // hard links share an inode
+	if dir := *private.InodeImpl.Of(inode); private.TmpfsChildren.In(dir) {
+		for _, child := range private.TmpfsChildren.Value(dir).Seq2() {
 			renumberWritten(child.Interface())
 		}
 	}
@@ -91,13 +84,13 @@ func renumberWritten(dentry any) {
 
 // renumberCached renumbers a tree of the overlay's dentries.
 func renumberCached(dentry any, device uint32) {
-	field[atomicbitops.Uint32](dentry, "devMinor").Store(device)
-	if number := field[atomicbitops.Uint64](dentry, "ino"); isDirectory(dentry) {
+	private.OverlayMinor.Of(dentry).Store(device)
+	if number := private.OverlayIno.Of(dentry); isDirectory(dentry) {
 		number.Add(firstDirectory)
-	} else if field[vfs.VirtualDentry](dentry, "upperVD").Ok() {
+	} else if private.OverlayUpper.Of(dentry).Ok() {
 		number.Add(firstWritten)
 	}
-	for _, child := range value(dentry, "children").Seq2() {
+	for _, child := range private.OverlayChildren.Value(dentry).Seq2() {
 		renumberCached(child.Interface(), device)
 	}
 }
@@ -109,17 +102,17 @@ func (d *Disk) retain(t *kernel.Task, file vfs.VirtualDentry) {
 		return
 	}
 	dentry := file.Dentry().Impl()
-	lowers := *fieldAt[[]vfs.VirtualDentry](dentry, d.lowers)
-	if len(lowers) == 0 || fieldAt[atomicbitops.Uint32](dentry, d.copiedUp).Load() == 0 || isDirectory(dentry) {
+	lowers := *private.OverlayLowers.Of(dentry)
+	if len(lowers) == 0 || private.OverlayCopiedUp.Of(dentry).Load() == 0 || isDirectory(dentry) {
 		return
 	}
 	original, err := stat(t, lowers[0])
 	if err != nil || original.Nlink != 1 || original.Ino >= firstDirectory {
 		return // other links still lead to the original, and a checkpoint of files would merge two copies with one number
 	}
-	inode := value(field[vfs.VirtualDentry](dentry, "upperVD").Dentry().Impl(), "inode").Interface()
-	atomic.StoreUint64(field[uint64](inode, "ino"), original.Ino)
-	field[atomicbitops.Uint64](dentry, "ino").Store(original.Ino)
+	inode := private.TmpfsInode.Get(private.OverlayUpper.Of(dentry).Dentry().Impl())
+	atomic.StoreUint64(private.InodeIno.Of(inode), original.Ino)
+	private.OverlayIno.Of(dentry).Store(original.Ino)
 }
 
 func stat(t *kernel.Task, file vfs.VirtualDentry) (linux.Statx, error) {
@@ -127,6 +120,6 @@ func stat(t *kernel.Task, file vfs.VirtualDentry) (linux.Statx, error) {
 	return t.Kernel().VFS().StatAt(t, root, &vfs.PathOperation{Root: file, Start: file}, &vfs.StatOptions{Mask: linux.STATX_INO | linux.STATX_NLINK})
 }
 
-func isDirectory(of any) bool {
-	return field[atomicbitops.Uint32](of, "mode").Load()&linux.S_IFMT == linux.S_IFDIR
+func isDirectory(dentry any) bool {
+	return private.OverlayMode.Of(dentry).Load()&linux.S_IFMT == linux.S_IFDIR
 }

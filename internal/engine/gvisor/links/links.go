@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	_ "unsafe" // for go:linkname
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -14,22 +12,13 @@ import (
 	"gvisor.dev/gvisor/pkg/urpc"
 	"gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/config"
+	_ "gvisor.dev/gvisor/runsc/sandbox" // defines the private functions
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
-// These are steps of gVisor's own network setup. That setup repeats the same netlink queries, and leaves the sockets open in the caller
+// The package uses only steps of gVisor's own network setup. That setup repeats the same netlink queries, and leaves the sockets open in the caller
 // until they are garbage-collected.
-
-//go:linkname join gvisor.dev/gvisor/runsc/sandbox.joinNetNS
-func join(path string) (leave func(), err error)
-
-//go:linkname openSocket gvisor.dev/gvisor/runsc/sandbox.createSocket
-func openSocket(i net.Interface, link netlink.Link, hostGSO bool) (*socket, error)
-
-// socket is laid out as gVisor's socketEntry.
-type socket struct {
-	file   *os.File
-	gsoMax uint32
-}
 
 // Give moves the links and routes of the namespace at path to the sentry behind conn. restored means that the sentry will load a memory
 // checkpoint.
@@ -56,7 +45,7 @@ func take(path string, conf *config.Config) (args boot.CreateLinksAndRoutesArgs,
 	if own, err := isOwn(path); err != nil || own {
 		return args, errors.Join(err, fmt.Errorf("%s is the host's own network namespace", path))
 	}
-	leave, err := join(path)
+	leave, err := private.JoinNetwork(path)
 	if err != nil {
 		return args, err
 	}
@@ -107,12 +96,12 @@ func (n *network) open(args *boot.CreateLinksAndRoutesArgs, link netlink.Link, c
 	}
 	l := n.describe(a, conf)
 	for range l.NumChannels {
-		s, err := openSocket(net.Interface{Index: a.Index, Name: a.Name}, link, conf.HostGSO)
+		s, err := private.OpenPacketSocket(net.Interface{Index: a.Index, Name: a.Name}, link, conf.HostGSO)
 		if err != nil {
 			return fmt.Errorf("open a socket on %s: %w", a.Name, err)
 		}
-		args.Files = append(args.Files, s.file)
-		l.GSOMaxSize = s.gsoMax
+		args.Files = append(args.Files, s.DeviceFile)
+		l.GSOMaxSize = s.GSOMaxSize
 	}
 	if l.GSOMaxSize == 0 && conf.GVisorGSO { // no host GSO, so the sentry segments packets
 		l.GSOMaxSize, l.GVisorGSOEnabled = stack.GVisorGSOMaxSize, true

@@ -7,21 +7,18 @@ import (
 	"os"
 	"runtime"
 	"testing"
-	_ "unsafe" // for go:linkname
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/config"
-	_ "gvisor.dev/gvisor/runsc/sandbox" // has the functions that are linked
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // gVisor returns to the main thread's namespace, as the daemon does, so no test may change the namespace of that thread.
 func init() { runtime.LockOSThread() } //nolint:gochecknoinits // before the main goroutine can move
-
-//go:linkname collect gvisor.dev/gvisor/runsc/sandbox.collectLinksAndRoutes
-func collect(conf *config.Config, disableIPv6 bool) (boot.CreateLinksAndRoutesArgs, error)
 
 // TestTake compares the links sent to a sentry with those that gVisor finds in the same namespace, and checks that the addresses are
 // removed from the kernel.
@@ -93,12 +90,12 @@ func text(t *testing.T, v any) string {
 }
 
 func collected(path string, conf *config.Config) (boot.CreateLinksAndRoutesArgs, error) {
-	leave, err := join(path)
+	leave, err := private.JoinNetwork(path)
 	if err != nil {
 		return boot.CreateLinksAndRoutesArgs{}, err
 	}
 	defer leave()
-	return collect(conf, false)
+	return private.CollectLinks(conf, false)
 }
 
 // newNamespace creates a sandbox-like network namespace with an unconnected link, and returns its path.

@@ -4,6 +4,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/usage"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // hide removes pages from the accounts, by which gVisor finds the pages to save.
@@ -15,7 +16,7 @@ func (a accounts) hide(extents []bases.Extent) (show func()) {
 		a.Lock()
 		defer a.Unlock()
 		for _, t := range taken {
-			insertAccount(a.set, fileRange(t.span()), t.Value)
+			private.InsertAccount(a.set, fileRange(accountSpan(t)), t.Value)
 		}
 	}
 }
@@ -25,7 +26,7 @@ func (a accounts) restore(extents []bases.Extent) {
 	a.Lock()
 	defer a.Unlock()
 	for _, e := range extents {
-		insertAccount(a.set, fileRange(e.Span), account{kind: usage.Anonymous})
+		private.InsertAccount(a.set, fileRange(e.Span), private.Account{Kind: usage.Anonymous})
 	}
 }
 
@@ -34,27 +35,27 @@ func (a accounts) commit(extents []bases.Extent) {
 	a.Lock()
 	defer a.Unlock()
 	for _, t := range a.take(extents) {
-		r := fileRange(t.span())
-		if !t.Value.knownCommitted {
-			t.Value.knownCommitted, t.Value.commitSeq = true, 0
+		r := fileRange(accountSpan(t))
+		if !t.Value.KnownCommitted {
+			t.Value.KnownCommitted, t.Value.CommitSeq = true, 0
 			*a.committed += r.Length()
-			usage.MemoryAccounting.Inc(r.Length(), t.Value.kind, t.Value.memCgID)
+			usage.MemoryAccounting.Inc(r.Length(), t.Value.Kind, t.Value.MemCgID)
 		}
-		insertAccount(a.set, r, t.Value)
+		private.InsertAccount(a.set, r, t.Value)
 	}
 }
 
 // take removes the accounts of extents, and returns them. It requires the lock.
-func (a accounts) take(extents []bases.Extent) (taken []flatAccount) {
-	for _, t := range exportAccounts(a.set) {
-		bases.Cut(extents, t.span(), func(part bases.Extent) {
+func (a accounts) take(extents []bases.Extent) (taken []private.FlatAccount) {
+	for _, t := range private.ExportAccounts(a.set) {
+		bases.Cut(extents, accountSpan(t), func(part bases.Extent) {
 			if part.Base != bases.None {
-				taken = append(taken, flatAccount{part.Start, part.End, t.Value})
+				taken = append(taken, private.FlatAccount{Start: part.Start, End: part.End, Value: t.Value})
 			}
 		})
 	}
 	for _, e := range extents {
-		removeAccounts(a.set, fileRange(e.Span))
+		private.RemoveAccounts(a.set, fileRange(e.Span))
 	}
 	return taken
 }

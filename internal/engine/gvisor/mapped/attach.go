@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 // extents that are in use. After an error it has closed the set.
 func (m *Memory) switchTo(next *baseSet, extents, copied []bases.Extent) ([]bases.Extent, error) {
 	limit := maxMapped
-	eachSpace(m.k, func(s space) { limit = min(limit, (maxPMAs-len(exportPMAs(s.pmas)))/2) })
+	eachSpace(m.k, func(s space) { limit = min(limit, (maxPMAs-len(private.ExportPMAs(s.pmas)))/2) })
 	slices.SortFunc(extents, func(a, b bases.Extent) int { return cmp.Compare(b.Bytes(), a.Bytes()) })
 	n := 0
 	for n < min(limit, len(extents)) && extents[n].Bytes() >= minMapped {
@@ -51,12 +52,12 @@ func (m *Memory) rewrite(f func(out []flatPMA, p flatPMA) []flatPMA) {
 }
 
 // detach points all pmas at the sentry's memory file, which has holes for the pages in bases. It returns those pages, and all private ones.
-func (m *Memory) detach() (shared, private []bases.Extent) {
+func (m *Memory) detach() (shared, all []bases.Extent) {
 	m.rewrite(func(out []flatPMA, p flatPMA) []flatPMA {
-		if b, ok := p.Value.file.(*baseFile); ok {
-			shared, p.Value.file = append(shared, bases.Extent{Span: p.span(), Base: b.index}), m.own
+		if b, ok := p.Value.File.(*baseFile); ok {
+			shared, p.Value.File = append(shared, bases.Extent{Span: spanOf(p), Base: b.index}), m.own
 		}
-		private = append(private, bases.Extent{Span: p.span()})
+		all = append(all, bases.Extent{Span: spanOf(p)})
 		return append(out, p)
 	})
 	shared = bases.Union(shared) // processes share pages after a fork
@@ -64,17 +65,17 @@ func (m *Memory) detach() (shared, private []bases.Extent) {
 		m.own.DecRef(fileRange(e.Span))
 	}
 	live.Store(0)
-	return shared, bases.Union(private)
+	return shared, bases.Union(all)
 }
 
 // attach points the pmas of extents at their bases, as copy-on-write. It returns the extents that are in use.
 func (m *Memory) attach(extents []bases.Extent) (used []bases.Extent) {
 	m.rewrite(func(out []flatPMA, p flatPMA) []flatPMA {
-		bases.Cut(extents, p.span(), func(part bases.Extent) {
-			q := p.part(part.Span)
+		bases.Cut(extents, spanOf(p), func(part bases.Extent) {
+			q := partOf(p, part.Span)
 			if part.Base != bases.None {
-				q.Value.setCopyOnWrite()
-				q.Value.file = m.set.files[part.Base]
+				setCopyOnWrite(&q.Value)
+				q.Value.File = m.set.files[part.Base]
 				used = append(used, part)
 			}
 			out = append(out, q)

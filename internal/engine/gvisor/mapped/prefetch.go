@@ -13,6 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/platform"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // maxPrefetched limits the bytes that each clone copies in advance.
@@ -65,14 +66,14 @@ func Prefetch(r *Restore, on platform.Platform, own *pgalloc.MemoryFile) {
 func (r *Restore) mapRegions(allowed hostarch.AddrRange) error {
 	p, own := &r.prefetch, &baseFile{fd: r.set.own.FD()}
 	for _, region := range p.regions {
-		whole := flatPMA{region.Address, region.Address + region.Bytes(), pma{off: region.Start}}
-		if at, ok := whole.addr().ToRange(fileRange(region.Span).Length()); !ok || !allowed.IsSupersetOf(at) {
+		whole := flatPMA{Start: region.Address, End: region.Address + region.Bytes(), Value: pma{Off: region.Start}}
+		if at, ok := addrOf(whole).ToRange(fileRange(region.Span).Length()); !ok || !allowed.IsSupersetOf(at) {
 			return unix.EFAULT
 		}
-		err := p.host.MapFile(whole.addr(), own, fileRange(region.Span), hostarch.ReadWrite, false)
+		err := p.host.MapFile(addrOf(whole), own, fileRange(region.Span), hostarch.ReadWrite, false)
 		bases.Cut(p.shared, region.Span, func(e bases.Extent) {
-			if part := whole.part(e.Span); e.Base != bases.None {
-				err = errors.Join(err, p.host.MapFile(part.addr(), r.set.files[e.Base], fileRange(e.Span), hostarch.Read, false))
+			if part := partOf(whole, e.Span); e.Base != bases.None {
+				err = errors.Join(err, p.host.MapFile(addrOf(part), r.set.files[e.Base], fileRange(e.Span), hostarch.Read, false))
 			}
 		})
 		if err != nil {
@@ -89,8 +90,8 @@ func (p *prefetch) owner(k *kernel.Kernel) (found *space) {
 	}
 	eachSpace(k, func(s space) {
 		missing := p.regions
-		for _, q := range exportPMAs(s.pmas) {
-			if len(missing) > 0 && q.Value.writable() && q.region() == missing[0] {
+		for _, q := range private.ExportPMAs(s.pmas) {
+			if len(missing) > 0 && writable(&q.Value) && regionOf(q) == missing[0] {
 				missing = missing[1:]
 			}
 		}

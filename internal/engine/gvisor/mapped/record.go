@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/usermem"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/lib/workingset"
 )
 
@@ -63,19 +64,19 @@ func (r *recording) start(manager *mm.MemoryManager) error {
 	s := spaceOf(manager)
 	s.Lock()
 	defer s.Unlock()
-	if all := exportPMAs(s.pmas); int64(len(all))+bases.Bytes(writableIn(all))/hostarch.PageSize > maxRecorded {
+	if all := private.ExportPMAs(s.pmas); int64(len(all))+bases.Bytes(writableIn(all))/hostarch.PageSize > maxRecorded {
 		return linuxerr.ENOMEM
 	}
 	r.active, r.space, r.split, r.written = true, s, nil, nil
 	s.unmap()
 	s.rewrite(func(out []flatPMA, p flatPMA) []flatPMA {
-		if !p.Value.writable() {
+		if !writable(&p.Value) {
 			return append(out, p)
 		}
 		r.split = append(r.split, p)
-		p.Value.setCopyOnWrite()
-		for off := p.Value.off; off < p.span().End; off += hostarch.PageSize {
-			out = append(out, p.part(bases.Span{Start: off, End: off + hostarch.PageSize}))
+		setCopyOnWrite(&p.Value)
+		for off := p.Value.Off; off < spanOf(p).End; off += hostarch.PageSize {
+			out = append(out, partOf(p, bases.Span{Start: off, End: off + hostarch.PageSize}))
 		}
 		return out
 	})
@@ -91,7 +92,7 @@ func (r *recording) stop(t *kernel.Task) {
 	r.written = bridgeGaps(bases.Union(writableIn(s.export())))
 	for _, p := range r.split {
 		// This makes the other pages writable too. It fails if the process has unmapped or protected them.
-		_, _ = s.mm.EnsurePMAsExist(t, p.addr(), p.End-p.Start, usermem.IOOpts{})
+		_, _ = s.mm.EnsurePMAsExist(t, addrOf(p), p.End-p.Start, usermem.IOOpts{})
 	}
 	s.Lock()
 	defer s.Unlock()
@@ -111,8 +112,8 @@ func (r *recording) workingSet() *bases.WorkingSet {
 	}
 	var regions []bases.Region
 	for _, p := range r.space.export() {
-		if found, _ := bases.Partition([]bases.Extent{{Span: p.span()}}, r.written); len(found) > 0 && p.Value.writable() {
-			pages, regions = append(pages, found...), append(regions, p.region())
+		if found, _ := bases.Partition([]bases.Extent{{Span: spanOf(p)}}, r.written); len(found) > 0 && writable(&p.Value) {
+			pages, regions = append(pages, found...), append(regions, regionOf(p))
 		}
 	}
 	return bases.NewWorkingSet(bases.Union(pages), regions)
@@ -130,8 +131,8 @@ func bridgeGaps(extents []bases.Extent) []bases.Extent {
 
 func writableIn(all []flatPMA) (extents []bases.Extent) {
 	for _, p := range all {
-		if p.Value.writable() {
-			extents = append(extents, bases.Extent{Span: p.span()})
+		if writable(&p.Value) {
+			extents = append(extents, bases.Extent{Span: spanOf(p)})
 		}
 	}
 	return extents
@@ -139,7 +140,7 @@ func writableIn(all []flatPMA) (extents []bases.Extent) {
 
 // mergeWritable appends p, or extends the last pma if p continues it.
 func mergeWritable(out []flatPMA, p flatPMA) []flatPMA {
-	if n := len(out) - 1; n >= 0 && p.Value.writable() && out[n].End == p.Start && out[n].part(p.span()) == p {
+	if n := len(out) - 1; n >= 0 && writable(&p.Value) && out[n].End == p.Start && partOf(out[n], spanOf(p)) == p {
 		out[n].End = p.End
 		return out
 	}

@@ -7,6 +7,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/mm"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // eachSpace calls f for each address space, under its lock.
@@ -35,50 +36,50 @@ func managerOf(t *kernel.Task) (manager *mm.MemoryManager) {
 func (s space) export() []flatPMA {
 	s.Lock()
 	defer s.Unlock()
-	return exportPMAs(s.pmas)
+	return private.ExportPMAs(s.pmas)
 }
 
 // unmap removes all host mappings, which page faults then create again. It requires the lock.
 func (s space) unmap() {
-	unmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.PageSize - 1)})
+	private.UnmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.PageSize - 1)})
 }
 
 // rewrite replaces each private pma with those that f appends for it. It requires the lock.
 func (s space) rewrite(f func(out []flatPMA, p flatPMA) []flatPMA) {
-	all := exportPMAs(s.pmas)
+	all := private.ExportPMAs(s.pmas)
 	out := make([]flatPMA, 0, len(all))
 	for _, p := range all {
-		if p.Value.private {
-			p.Value.internalMappings = safemem.BlockSeq{}
+		if p.Value.Private {
+			p.Value.InternalMappings = safemem.BlockSeq{}
 			out = f(out, p)
 		} else {
 			out = append(out, p)
 		}
 	}
-	clearPMAs(s.pmas)
-	if err := importPMAs(s.pmas, out); err != nil {
+	private.ClearPMAs(s.pmas)
+	if err := private.ImportPMAs(s.pmas, out); err != nil {
 		panic(err) // f retains the order
 	}
 }
 
-func (p *flatPMA) addr() hostarch.Addr { return hostarch.Addr(p.Start) } //nolint:gosec // addresses are not negative
+func addrOf(p flatPMA) hostarch.Addr { return hostarch.Addr(p.Start) } //nolint:gosec // addresses are not negative
 
-func (p *flatPMA) region() bases.Region { return bases.Region{Span: p.span(), Address: p.Start} }
+func regionOf(p flatPMA) bases.Region { return bases.Region{Span: spanOf(p), Address: p.Start} }
 
-// part returns the pma for a span of p's file.
-func (p *flatPMA) part(s bases.Span) flatPMA {
-	q := *p
-	q.Start += s.Start - p.Value.off
-	q.End, q.Value.off = q.Start+s.Bytes(), s.Start
+// partOf returns the pma for a span of p's file.
+func partOf(p flatPMA, s bases.Span) flatPMA {
+	q := p
+	q.Start += s.Start - p.Value.Off
+	q.End, q.Value.Off = q.Start+s.Bytes(), s.Start
 	return q
 }
 
 // writable reports whether the pma is private memory that its process can write without a copy. No other process then uses its pages.
-func (p *pma) writable() bool { return p.private && !p.needCOW && p.effectivePerms.Write }
+func writable(p *pma) bool { return p.Private && !p.NeedCOW && p.EffectivePerms.Write }
 
-func (p *pma) setCopyOnWrite() {
-	if !p.needCOW {
-		p.setReadOnly(!p.effectivePerms.Write)
+func setCopyOnWrite(p *pma) {
+	if !p.NeedCOW {
+		setReadOnly(p, !p.EffectivePerms.Write)
 	}
-	p.needCOW, p.effectivePerms.Write, p.maxPerms.Write = true, false, false
+	p.NeedCOW, p.EffectivePerms.Write, p.MaxPerms.Write = true, false, false
 }

@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // Install wraps system calls. It must precede the creation of the kernel.
@@ -22,7 +23,7 @@ func Install() {
 //
 // Such a pma is never writable, so gVisor would merge it with a neighbor whose mapping is. A write to the neighbor would then copy both,
 // and make both writable. gVisor does not merge pmas whose huge differs, and otherwise uses that field only to choose how it frees pages.
-func (p *pma) setReadOnly(readOnly bool) { p.huge = readOnly }
+func setReadOnly(p *pma, readOnly bool) { p.Huge = readOnly }
 
 // separateProtections marks the pmas before mprotect can merge them, so that no other thread ever sees them merged.
 func separateProtections(call kernel.SyscallFn) kernel.SyscallFn {
@@ -56,10 +57,10 @@ func (s space) mappedPrefix(r hostarch.AddrRange) hostarch.AddrRange {
 func (s space) mark(r hostarch.AddrRange, readOnly bool) {
 	s.Lock()
 	defer s.Unlock()
-	for seg := firstPMA(s.pmas, r.Start); seg.node != nil && pmaStart(seg) < r.End; seg = nextPMA(seg) {
-		if p := pmaAt(seg); p.private && p.needCOW {
-			seg = isolatePMA(s.pmas, seg, r)
-			pmaAt(seg).setReadOnly(readOnly)
+	for seg := private.FirstPMA(s.pmas, r.Start); seg.Node != nil && private.PMAStart(seg) < r.End; seg = private.NextPMA(seg) {
+		if p := private.PMAAt(seg); p.Private && p.NeedCOW {
+			seg = private.IsolatePMA(s.pmas, seg, r)
+			setReadOnly(private.PMAAt(seg), readOnly)
 		}
 	}
 }

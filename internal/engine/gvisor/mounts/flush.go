@@ -2,11 +2,9 @@ package mounts
 
 import (
 	stdcontext "context"
-	"reflect"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
-	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
@@ -14,10 +12,10 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 	"gvisor.dev/gvisor/pkg/state"
-	"gvisor.dev/gvisor/pkg/sync"
 	"gvisor.dev/gvisor/pkg/usermem"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // gVisor reports success for fsync even if the host's flush fails, and its sync covers only the files in its cache. Both can lose data that
@@ -95,16 +93,10 @@ func flushServed(ctx context.Context, fs *vfs.Filesystem) error {
 	if mountedAt(fs) == "" {
 		return nil
 	}
-	top := field[vfs.Dentry](reflect.ValueOf(fs.Impl()).Elem().FieldByName("root").Elem(), "vfsd")
+	top := rootOf(fs).public()
 	mount := fs.VirtualFilesystem().NewDisconnectedMount(fs, top, &vfs.MountOptions{})
 	defer mount.DecRef(ctx)
 	return requestFlush(ctx, vfs.MakeVirtualDentry(mount, top), flushAll)
-}
-
-// field returns an unexported field of a gVisor struct. It panics if a new gVisor version changes the type.
-func field[T any](of reflect.Value, name string) *T {
-	f := of.FieldByName(name)
-	return reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Interface().(*T) //nolint:errcheck // see above
 }
 
 // flushedFile wraps an open file or directory in a mount, so that the host's flush errors reach the guest.
@@ -116,8 +108,8 @@ type flushedFile struct {
 
 // checkFlushes wraps a file in flushedFile if it is a host file.
 func checkFlushes(file *vfs.FileDescription) {
-	if kind := reflect.TypeOf(file.Impl()).String(); kind == "*gofer.regularFileFD" || kind == "*gofer.directoryFD" {
-		*implOf(file) = &flushedFile{FileDescriptionImpl: file.Impl(), file: file}
+	if private.GoferRegularFile.In(file.Impl()) || private.GoferDirectory.In(file.Impl()) {
+		*private.FileImpl.Of(file) = &flushedFile{FileDescriptionImpl: file.Impl(), file: file}
 	}
 }
 
@@ -139,13 +131,12 @@ func (f *flushedFile) Sync(ctx context.Context, opts vfs.SyncOptions) error {
 
 // flushWritten flushes the sentry's writable host descriptor directly, if there is one and the sentry caches no pages of the file.
 func (f *flushedFile) flushWritten(ctx context.Context, opts vfs.SyncOptions) (done bool, err error) {
-	node := reflect.ValueOf(f.file.Dentry().Impl()).Elem().FieldByName("inode").Elem()
-	mu := field[sync.RWMutex](node, "handleMu")
+	node := private.GoferInode.Get(f.file.Dentry().Impl())
+	mu := private.GoferHandleMu.Of(node)
 	mu.RLock()
 	defer mu.RUnlock()
-	fd := func(name string) int { return int(field[atomicbitops.Int32](node, name).Load()) }
-	written := fd("writeFD")
-	if written < 0 || fd("readFD") >= 0 && fd("mmapFD") < 0 {
+	written := int(private.GoferWriteFD.Of(node).Load())
+	if written < 0 || private.GoferReadFD.Of(node).Load() >= 0 && private.GoferMmapFD.Of(node).Load() < 0 {
 		return false, nil
 	}
 	ctx.UninterruptibleSleepStart()

@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // gVisor reopens a restored guest's files by name. If another sandbox has replaced one meanwhile, the guest would write into
@@ -32,7 +34,7 @@ func (g *Guest) OpenFiles(_ *struct{}, out *[]OpenFile) error {
 		rootOf(fs).walk("", func(name string, d dentry) {
 			if d.isRegular() {
 				*out = append(*out, OpenFile{
-					Mount: mountedAt(fs), Name: name, Inode: d.inode().FieldByName("inoKey").FieldByName("ino").Uint(), Born: atomicField(d.inode(), "btime").Int(),
+					Mount: mountedAt(fs), Name: name, Inode: *private.GoferHostIno.Of(d.inode()), Born: private.GoferBirth.Of(d.inode()).Load(),
 				})
 			}
 		})

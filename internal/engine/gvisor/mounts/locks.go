@@ -3,15 +3,15 @@ package mounts
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"strconv"
 	"strings"
 	"sync"
-	_ "unsafe" // for go:linkname
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/lisafs"
 	"gvisor.dev/gvisor/pkg/seccomp"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // A guest's locks in a shared directory must also be held on the host, where other sandboxes see them. gVisor's protocol has no lock
@@ -117,13 +117,8 @@ func (t *lockTable) install(s *lisafs.Server) {
 	s.SetHandlers(own)
 }
 
-// lookupControlFD finds the file that a request is about.
-//
-//go:linkname lookupControlFD gvisor.dev/gvisor/pkg/lisafs.(*Connection).lookupControlFD
-func lookupControlFD(c *lisafs.Connection, id lisafs.FDID) (*lisafs.ControlFD, error)
-
 func (t *lockTable) handle(c *lisafs.Connection, id lisafs.FDID, r lockRequest) (string, error) {
-	fd, err := lookupControlFD(c, id)
+	fd, err := private.LookupControlFD(c, id)
 	if err != nil {
 		return "", err
 	}
@@ -131,8 +126,7 @@ func (t *lockTable) handle(c *lisafs.Connection, id lisafs.FDID, r lockRequest) 
 	if !fd.IsRegular() && !fd.IsDir() {
 		return "", unix.EINVAL
 	}
-	// The file server does not export its descriptor of the file.
-	host := int(reflect.ValueOf(fd).Elem().FieldByName("impl").Elem().Elem().FieldByName("hostFD").Int())
+	host := *private.ServedHostFD.Of(*private.ServedImpl.Of(fd))
 	if r.op == flushFile || r.op == flushAll {
 		return "", flushOnHost(host, r.op)
 	}

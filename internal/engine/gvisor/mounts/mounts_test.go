@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"reflect"
 	"runtime"
 	"slices"
 	"syscall"
@@ -15,8 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/lisafs"
-	"gvisor.dev/gvisor/pkg/sentry/fsimpl/gofer"
-	"gvisor.dev/gvisor/pkg/sentry/vfs"
 	"gvisor.dev/gvisor/pkg/unet"
 )
 
@@ -146,22 +143,6 @@ func tryServer(t *testing.T, servers *Servers) {
 	out, err := at.MknodAt(context.Background(), "dev", unix.S_IFBLK|0o666, 0, 0, 8, 0)
 	if err == nil {
 		t.Errorf("a device: got %v; want an error", out)
-	}
-}
-
-// TestFieldsOfGVisor checks that the unexported gVisor fields that this package uses exist in the current version.
-func TestFieldsOfGVisor(t *testing.T) {
-	if f, ok := reflect.TypeFor[vfs.FileDescription]().FieldByName("impl"); !ok || f.Type != reflect.TypeFor[vfs.FileDescriptionImpl]() {
-		t.Errorf("an open file's implementation is %v", f)
-	}
-	if f, ok := reflect.TypeFor[lisafs.Server]().FieldByName("handlers"); !ok || f.Type != reflect.TypeFor[[]lisafs.RPCHandler]() {
-		t.Errorf("a server's handlers are %v", f)
-	}
-	if f, ok := reflect.TypeFor[lisafs.ControlFD]().FieldByName("impl"); !ok || f.Type != reflect.TypeFor[lisafs.ControlFDImpl]() {
-		t.Errorf("a served file's implementation is %v", f)
-	}
-	if gofer.InteropModeShared != 2 {
-		t.Errorf("shared directories have mode %d", gofer.InteropModeShared)
 	}
 }
 

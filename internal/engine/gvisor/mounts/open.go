@@ -4,10 +4,7 @@ import (
 	stdcontext "context"
 	"errors"
 	"fmt"
-	"reflect"
-	"sync"
 	"sync/atomic"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
@@ -24,6 +21,7 @@ import (
 	"gvisor.dev/gvisor/pkg/state"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // inUse is set once the guest has a mount. Until then, the wrappers call gVisor's system calls unchanged.
@@ -126,7 +124,7 @@ func reshare(ctx context.Context, k *kernel.Kernel, shared map[string]bool) (fil
 			if now {
 				mode = gofer.InteropModeShared
 			}
-			*(*gofer.InteropMode)(unsafe.Pointer(interop(fs).UnsafeAddr())) = mode //nolint:gosec // its type
+			*private.GoferInterop.Of(fs.Impl()) = mode
 		}
 		fs.DecRef(ctx)
 	}
@@ -155,17 +153,12 @@ func share(k *kernel.Kernel, file *vfs.FileDescription) {
 	if _, ok := file.Impl().(interface{ Locks() *vfs.FileLocks }); !ok {
 		return
 	}
-	*implOf(file) = &sharedFile{FileDescriptionImpl: file.Impl(), file: file, root: auth.NewRootCredentials(k.RootUserNamespace())}
+	*private.FileImpl.Of(file) = &sharedFile{FileDescriptionImpl: file.Impl(), file: file, root: auth.NewRootCredentials(k.RootUserNamespace())}
 }
 
 // isShared reports whether others may change the files.
 func isShared(fs *vfs.Filesystem) bool {
-	return gofer.InteropMode(interop(fs).Uint()) == gofer.InteropModeShared //nolint:gosec // its type
-}
-
-// interop returns the cache mode of a mount's file system. gVisor exports neither this field nor the one that mountedAt reads.
-func interop(fs *vfs.Filesystem) reflect.Value {
-	return reflect.ValueOf(fs.Impl()).Elem().FieldByName("opts").FieldByName("interop")
+	return *private.GoferInterop.Of(fs.Impl()) == gofer.InteropModeShared
 }
 
 // mountedAt returns the path at which a host directory was first mounted, or "" for any other file system.
@@ -173,19 +166,7 @@ func mountedAt(fs *vfs.Filesystem) string {
 	if fs.FilesystemType().Name() != gofer.Name {
 		return ""
 	}
-	return reflect.ValueOf(fs.Impl()).Elem().FieldByName("iopts").FieldByName("UniqueID").FieldByName("Path").String()
-}
-
-// implField is the offset of an open file's implementation.
-//
-//nolint:gochecknoglobals // looked up once
-var implField = sync.OnceValue(func() uintptr {
-	f, _ := reflect.TypeFor[vfs.FileDescription]().FieldByName("impl") // checked by TestFieldsOfGVisor
-	return f.Offset
-})
-
-func implOf(file *vfs.FileDescription) *vfs.FileDescriptionImpl {
-	return (*vfs.FileDescriptionImpl)(unsafe.Add(unsafe.Pointer(file), implField())) //nolint:gosec // see above
+	return private.GoferOptions.Of(fs.Impl()).UniqueID.Path
 }
 
 // StateTypeName implements state.Type.

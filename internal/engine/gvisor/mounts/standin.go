@@ -1,10 +1,12 @@
 package mounts
 
 import (
-	"reflect"
+	"slices"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/lisafs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // gVisor loads a checkpoint only if it can reopen every file that the guest had open, and recreate those that were deleted. To load a guest that will
@@ -15,12 +17,7 @@ const standInFD lisafs.FDID = 1 << 31
 
 // handlersOf returns a copy of a server's handlers, which gVisor does not export.
 func handlersOf(s *lisafs.Server) []lisafs.RPCHandler {
-	handlers := reflect.ValueOf(s).Elem().FieldByName("handlers")
-	own := make([]lisafs.RPCHandler, handlers.Len())
-	for i := range own {
-		own[i] = *(*lisafs.RPCHandler)(handlers.Index(i).Addr().UnsafePointer())
-	}
-	return own
+	return slices.Clone(*private.ServerHandlers.Of(s))
 }
 
 type response interface {

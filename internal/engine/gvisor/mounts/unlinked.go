@@ -2,11 +2,12 @@ package mounts
 
 import (
 	"path"
-	"reflect"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // gVisor copies an open file into the checkpoint if the guest has deleted it, and fails the save if the file has lost its name from outside.
@@ -20,7 +21,7 @@ func (g *Guest) Unlinked(_ *struct{}, out *int64) error {
 		}
 		for _, d := range deadDentries(fs) {
 			if d.isRegular() && d.deleted().Load() != 0 {
-				*out += int64(min(atomicField(d.inode(), "size").Uint(), maxCounted))
+				*out += int64(min(private.GoferSize.Of(d.inode()).Load(), maxCounted))
 			}
 		}
 	})
@@ -65,24 +66,23 @@ func (t *tree) markUnlinked(fs *vfs.Filesystem) {
 	}
 	for _, d := range deadDentries(fs) {
 		self := &vfs.PathOperation{Root: t.root, Start: vfs.MakeVirtualDentry(top.Mount(), d.public())}
-		if _, err := t.vfs.StatAt(t.ctx, t.creds, self, &vfs.StatOptions{}); err == nil && atomicField(d.inode(), "nlink").Uint() == 0 { // the result never has 0 links
+		if _, err := t.vfs.StatAt(t.ctx, t.creds, self, &vfs.StatOptions{}); err == nil && private.GoferLinks.Of(d.inode()).Load() == 0 { // the result never has 0 links
 			d.deleted().Store(1)
 		}
 	}
 }
 
 // dentry is one of the unexported dentries of gVisor's file system for host directories.
-type dentry struct{ v reflect.Value }
+type dentry struct{ v any }
 
 func rootOf(fs *vfs.Filesystem) dentry {
-	return dentry{reflect.ValueOf(fs.Impl()).Elem().FieldByName("root").Elem()}
+	return dentry{private.GoferRoot.Get(fs.Impl())}
 }
 
 // deadDentries returns the dentries in use that have lost their names.
 func deadDentries(fs *vfs.Filesystem) (dead []dentry) {
-	list := reflect.ValueOf(fs.Impl()).Elem().FieldByName("syncableDentries")
-	for e := list.FieldByName("head"); !e.IsNil(); e = e.Elem().FieldByName("next") {
-		if d := (dentry{e.Elem().FieldByName("d").Elem()}); d.public().IsDead() && d.inUse() {
+	for e := private.GoferFirstListed.Value(fs.Impl()); !e.IsNil(); e = private.GoferNextListed.Value(e.Interface()) {
+		if d := (dentry{private.GoferListedDentry.Get(e.Interface())}); d.public().IsDead() && d.inUse() {
 			dead = append(dead, d)
 		}
 	}
@@ -95,29 +95,25 @@ func (d dentry) walk(name string, visit func(name string, d dentry)) {
 		return
 	}
 	visit(name, d)
-	for base, child := range d.v.FieldByName("children").Seq2() {
+	for base, child := range private.GoferChildren.Value(d.v).Seq2() {
 		if !child.IsNil() {
-			dentry{child.Elem()}.walk(path.Join(name, base.String()), visit)
+			dentry{child.Interface()}.walk(path.Join(name, base.String()), visit)
 		}
 	}
 }
 
-func (d dentry) inUse() bool { return atomicField(d.v, "refs").Int() > 0 }
+func (d dentry) inUse() bool { return private.GoferRefs.Of(d.v).Load() > 0 }
 
-func (d dentry) inode() reflect.Value { return d.v.FieldByName("inode").Elem() }
+func (d dentry) inode() any { return private.GoferInode.Get(d.v) }
 
 func (d dentry) isRegular() bool {
-	return atomicField(d.inode(), "mode").Uint()&linux.S_IFMT == linux.S_IFREG
+	return private.GoferMode.Of(d.inode()).Load()&linux.S_IFMT == linux.S_IFREG
 }
 
 func (d dentry) public() *vfs.Dentry {
-	return (*vfs.Dentry)(d.v.FieldByName("vfsd").Addr().UnsafePointer())
+	return private.GoferPublic.Of(d.v)
 }
 
 func (d dentry) deleted() *atomicbitops.Uint32 {
-	return (*atomicbitops.Uint32)(d.v.FieldByName("deleted").Addr().UnsafePointer())
-}
-
-func atomicField(of reflect.Value, name string) reflect.Value {
-	return of.FieldByName(name).FieldByName("value")
+	return private.GoferDeleted.Of(d.v)
 }

@@ -4,25 +4,19 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	_ "unsafe" // for go:linkname
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/log"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
 	_ "gvisor.dev/gvisor/pkg/sentry/seccheck" // has what is linked below
-	"gvisor.dev/gvisor/pkg/sync"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
-
-// tracePoints guards the setup of gVisor's trace points, which only trace sessions use. The setup takes a fifth of a sentry's startup time.
-//
-//go:linkname tracePoints gvisor.dev/gvisor/pkg/sentry/seccheck.initOnce
-var tracePoints sync.Once //nolint:gochecknoglobals // gVisor's own variable
 
 // Install applies the tuning. Call it before the kernel is created, and register the result with the sentry's control server.
 func Install() *FirstProcess {
-	tracePoints.Do(func() {})
+	private.TracePoints.Do(func() {})
 	log.SetLevel(log.Warning) // the log is discarded, but its lines would still be formatted
 	first := &FirstProcess{listens: make(chan struct{})}
 	compat.WrapNamed(first.noteListen, "listen")

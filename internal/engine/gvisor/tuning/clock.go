@@ -1,13 +1,11 @@
 package tuning
 
 import (
-	"reflect"
 	"time"
-	_ "unsafe" // for go:linkname
 
-	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
-	"gvisor.dev/gvisor/pkg/sync"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 const (
@@ -18,24 +16,15 @@ const (
 	updaterIdle = 2
 )
 
-//go:linkname sample gvisor.dev/gvisor/pkg/sentry/kernel.(*Timekeeper).update
-func sample(t *kernel.Timekeeper, parked bool)
-
 // CalibrateSoon lets a guest read its clocks through the vDSO from the start. That needs two samples of the host's clocks, and gVisor waits
 // a second for the second one. Until then, two in five of the agent's system calls would read the time.
 func CalibrateSoon(t *kernel.Timekeeper) {
-	mu, state := field[sync.Mutex](t, "updateMu"), field[atomicbitops.Int32](t, "updaterState")
+	mu, state := private.TimekeeperMu.Of(t), private.TimekeeperState.Of(t)
 	time.AfterFunc(sampleAfter, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		if state.Load() >= updaterIdle {
-			sample(t, false)
+			private.SampleClocks(t, false)
 		}
 	})
-}
-
-// field returns an unexported field of the timekeeper. It panics if there is no field with this name and type.
-func field[T any](t *kernel.Timekeeper, name string) *T {
-	f := reflect.ValueOf(t).Elem().FieldByName(name)
-	return reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Interface().(*T) //nolint:errcheck // see above
 }

@@ -3,9 +3,10 @@ package tuning
 import (
 	"runtime/debug"
 	"time"
-	_ "unsafe" // for go:linkname
 
 	"gvisor.dev/gvisor/pkg/gomaxprocs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // A sentry's heap reaches its working size within 50 ms. The collections during that growth would take a fifth of a start's CPU time. The
@@ -31,17 +32,12 @@ func (c *Collector) PutOff() {
 	})
 }
 
-// baseProcessors is what gVisor adds to when it changes GOMAXPROCS; while it is 0, gVisor changes nothing.
-//
-//go:linkname baseProcessors gvisor.dev/gvisor/pkg/gomaxprocs.base
-var baseProcessors int //nolint:gochecknoglobals // gVisor's own variable
-
 // HoldProcessors pins GOMAXPROCS until release is called. gVisor raises it by 128 to read a checkpoint's pages, which takes longer than
 // reading a few megabytes and leaves idle threads. Do not use it for pages from a pipe, where each blocked reader occupies a P.
 //
 // Preconditions: no pages are being read or written.
 func HoldProcessors() (release func()) {
-	base := baseProcessors
-	baseProcessors = 0
+	base := private.BaseProcessors
+	private.BaseProcessors = 0
 	return func() { gomaxprocs.SetBase(base) }
 }

@@ -1,1 +1,0 @@
-// This file lets the package declare functions that it links by name.

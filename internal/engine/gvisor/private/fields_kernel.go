@@ -1,0 +1,58 @@
+package private
+
+import (
+	"gvisor.dev/gvisor/pkg/abi/sentry"
+	"gvisor.dev/gvisor/pkg/atomicbitops"
+	"gvisor.dev/gvisor/pkg/control/server"
+	"gvisor.dev/gvisor/pkg/fd"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
+	"gvisor.dev/gvisor/pkg/sentry/platform"
+	"gvisor.dev/gvisor/pkg/sync"
+	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/specutils"
+)
+
+const (
+	loader        = "runsc/boot.Loader"
+	memoryManager = "pkg/sentry/mm.MemoryManager"
+	memoryFile    = "pkg/sentry/pgalloc.MemoryFile"
+	timekeeper    = "pkg/sentry/kernel.Timekeeper"
+)
+
+// The loader.
+//
+//nolint:gochecknoglobals // declarations
+var (
+	LoaderKernel        = field[*kernel.Kernel](loader, "k")
+	LoaderFirstProcess  = field[kernel.CreateProcessArgs](loader, "root.procArgs")
+	LoaderMountConfs    = field[[]specutils.GoferMountConf](loader, "root.goferMountConfs")
+	LoaderMountFiles    = field[[]*fd.FD](loader, "root.goferFDs")
+	LoaderContainerName = field[string](loader, "root.containerName")
+	LoaderMountHints    = field[*boot.PodMountHints](loader, "mountHints")
+	LoaderController    = opaque(loader, "ctrl", "*controller")
+
+	ControllerServer   = field[*server.Server]("runsc/boot.controller", "srv")
+	ControllerManager  = opaque("runsc/boot.controller", "manager", "*containerManager")
+	ManagerStartResult = field[chan error]("runsc/boot.containerManager", "startResultChan")
+	ManagerRestorer    = opaque("runsc/boot.containerManager", "restorer", "*restorer")
+	RestorerMemory     = field[*pgalloc.MemoryFile]("runsc/boot.restorer", "mainMF")
+)
+
+// The kernel and its memory.
+//
+//nolint:gochecknoglobals // declarations
+var (
+	SyscallLookup   = field[[sentry.MaxSyscallNum + 1]kernel.SyscallFn]("pkg/sentry/kernel.SyscallTable", "lookup")
+	TimekeeperMu    = field[sync.Mutex](timekeeper, "updateMu")
+	TimekeeperState = field[atomicbitops.Int32](timekeeper, "updaterState")
+
+	SpaceActiveMu   = opaque(memoryManager, "activeMu", "activeRWMutex")
+	SpaceMetadataMu = opaque(memoryManager, "metadataMu", "metadataMutex")
+	SpacePMAs       = opaque(memoryManager, "pmas", "pmaSet")
+	SpaceHost       = field[platform.AddressSpace](memoryManager, "as")
+
+	MemoryMu        = opaque(memoryFile, "mu", "memoryFileMutex")
+	MemoryAccounts  = opaque(memoryFile, "memAcct", "memAcctSet")
+	MemoryCommitted = field[uint64](memoryFile, "knownCommittedBytes")
+)

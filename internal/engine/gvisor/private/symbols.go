@@ -1,0 +1,94 @@
+package private
+
+import (
+	"net"
+	"os"
+	"sync"
+	"unsafe"
+
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	hostlink "github.com/vishvananda/netlink"
+	"gvisor.dev/gvisor/pkg/abi/linux"
+	"gvisor.dev/gvisor/pkg/context"
+	"gvisor.dev/gvisor/pkg/lisafs"
+	"gvisor.dev/gvisor/pkg/seccomp/precompiledseccomp"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/socket/netlink"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
+	"gvisor.dev/gvisor/pkg/timing"
+	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/config"
+)
+
+// A method's receiver is its first parameter. A caller imports the package that defines the symbol.
+
+// SetUpChroot gives the process an empty root with its own /proc.
+//
+//go:linkname SetUpChroot gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd.setUpChroot
+func SetUpChroot(spec *specs.Spec, conf *config.Config, timer *timing.Timer) error
+
+// Filters has the compiled system call filters, by their options.
+//
+//go:linkname Filters gvisor.dev/gvisor/runsc/boot/filter.precompiledPrograms
+var Filters map[string]precompiledseccomp.Program //nolint:gochecknoglobals // gVisor's own variable
+
+// BaseProcessors is what gVisor adds to when it changes GOMAXPROCS. While it is 0, gVisor changes nothing.
+//
+//go:linkname BaseProcessors gvisor.dev/gvisor/pkg/gomaxprocs.base
+var BaseProcessors int //nolint:gochecknoglobals // gVisor's own variable
+
+// TracePoints guards the setup of the trace points.
+//
+//go:linkname TracePoints gvisor.dev/gvisor/pkg/sentry/seccheck.initOnce
+var TracePoints sync.Once //nolint:gochecknoglobals // gVisor's own variable
+
+// SampleClocks samples the host's clocks. It requires TimekeeperMu.
+//
+//go:linkname SampleClocks gvisor.dev/gvisor/pkg/sentry/kernel.(*Timekeeper).update
+func SampleClocks(t *kernel.Timekeeper, parked bool)
+
+// EvictImageDentries empties the dentry cache of an EROFS file system.
+//
+//go:linkname EvictImageDentries gvisor.dev/gvisor/pkg/sentry/fsimpl/erofs.(*filesystem).evictAllCachedDentries
+func EvictImageDentries(fs unsafe.Pointer, ctx context.Context) //nolint:revive // the receiver comes first
+
+// LookupControlFD returns a reference to the file that a request names.
+//
+//go:linkname LookupControlFD gvisor.dev/gvisor/pkg/lisafs.(*Connection).lookupControlFD
+func LookupControlFD(c *lisafs.Connection, id lisafs.FDID) (*lisafs.ControlFD, error)
+
+// NetlinkProtocols is the table of netlink protocols. gVisor's API cannot replace an entry.
+//
+//go:linkname NetlinkProtocols gvisor.dev/gvisor/pkg/sentry/socket/netlink.protocols
+var NetlinkProtocols map[int]netlink.Provider //nolint:gochecknoglobals // gVisor's own variable
+
+// ReleaseFragments drops packets whose reassembly has timed out. It requires FragmentsMu.
+//
+//go:linkname ReleaseFragments gvisor.dev/gvisor/pkg/tcpip/network/internal/fragmentation.(*Fragmentation).releaseReassemblersLocked
+func ReleaseFragments(fragments unsafe.Pointer)
+
+// RuleTable returns a rule table in the format that iptables reads.
+//
+//go:linkname RuleTable gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary4
+func RuleTable(s *stack.Stack, name linux.TableName) (linux.KernelIPTGetEntries, linux.IPTGetinfo, error)
+
+// JoinNetwork moves the calling goroutine into a network namespace.
+//
+//go:linkname JoinNetwork gvisor.dev/gvisor/runsc/sandbox.joinNetNS
+func JoinNetwork(path string) (leave func(), err error)
+
+// OpenPacketSocket opens a socket for all packets of a link.
+//
+//go:linkname OpenPacketSocket gvisor.dev/gvisor/runsc/sandbox.createSocket
+func OpenPacketSocket(i net.Interface, link hostlink.Link, hostGSO bool) (*PacketSocket, error)
+
+// CollectLinks describes the current network namespace. Only a test uses it.
+//
+//go:linkname CollectLinks gvisor.dev/gvisor/runsc/sandbox.collectLinksAndRoutes
+func CollectLinks(conf *config.Config, disableIPv6 bool) (boot.CreateLinksAndRoutesArgs, error)
+
+// PacketSocket has the layout of gVisor's socketEntry.
+type PacketSocket struct {
+	DeviceFile *os.File
+	GSOMaxSize uint32
+}
