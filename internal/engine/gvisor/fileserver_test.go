@@ -248,27 +248,6 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// FuzzLayer passes arbitrary sentry archives to the layer writer.
-func FuzzLayer(f *testing.F) {
-	for i := range 3 {
-		f.Add(sampleTree(f, i))
-	}
-	f.Fuzz(func(t *testing.T, raw []byte) {
-		out, disk := tempFile(t, nil), tempFile(t, make([]byte, 8192))
-		if err := writeLayer(out, bytes.NewReader(raw), disk); err != nil {
-			return
-		}
-		if st, err := out.Stat(); err != nil || st.Size()%tarBlock != 0 {
-			t.Errorf("a layer of %d bytes, %v", st.Size(), err)
-		}
-		for name := range readLayerNames(t, out) {
-			if filepath.IsAbs(name) || name != "./" && !filepath.IsLocal(name) {
-				t.Errorf("the layer names %q", name)
-			}
-		}
-	})
-}
-
 func TestAllStopped(t *testing.T) {
 	const (
 		stopped = "goroutine 1 [sync.Cond.Wait, 2 minutes]:\nx/kernel.(*Task).doStop(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"

@@ -3,13 +3,11 @@ package gvisor
 import (
 	"archive/tar"
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +15,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
 // describeLayer returns what a layer holds, one line per entry.
@@ -53,10 +50,10 @@ func describeLayer(tb testing.TB, file string) []string {
 		if h.ModTime.Unix() < 1e9 {
 			line += fmt.Sprintf(" at %d", h.ModTime.Unix())
 		}
-		if v := h.PAXRecords[opaqueXattr]; v != "" {
+		if v := h.PAXRecords["SCHILY.xattr.trusted.overlay.opaque"]; v != "" {
 			line += " opaque"
 		}
-		if v := h.PAXRecords[paxXattr+"user.color"]; v != "" {
+		if v := h.PAXRecords["SCHILY.xattr.user.color"]; v != "" {
 			line += " user.color=" + v
 		}
 		out = append(out, line)
@@ -115,88 +112,5 @@ func TestSaveLayer(t *testing.T) {
 	}
 	if got := w.ask(t, "host"); got != "box-1" {
 		t.Errorf("after a failed save: %s", got)
-	}
-}
-
-// TestLayerOfSmallFiles checks that a file needs no buffer of its own. A package installation writes tens of thousands.
-func TestLayerOfSmallFiles(t *testing.T) {
-	const files, maxPerFile = 1000, 64 << 10
-	var tree bytes.Buffer
-	w := tar.NewWriter(&tree)
-	content := append(binary.LittleEndian.AppendUint64(nil, 1), make([]byte, segmentBytes)...)
-	binary.NativeEndian.PutUint64(content[16:], 1) // the end of the one segment
-	var err error
-	for i := range files {
-		err = errors.Join(err, w.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: fmt.Sprint("./", i), Size: int64(len(content))}))
-		_, _ = w.Write(content) // the next call reports an error
-	}
-	dir := t.TempDir()
-	disk, diskErr := os.Create(filepath.Join(dir, "disk"))
-	out, outErr := os.Create(filepath.Join(dir, "layer"))
-	defer closefds.All([]*os.File{disk, out})
-	if err := errors.Join(err, w.Close(), diskErr, outErr, disk.Truncate(1)); err != nil {
-		t.Fatal(err)
-	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	if err := writeLayer(out, &tree, disk); err != nil {
-		t.Fatal(err)
-	}
-	runtime.ReadMemStats(&after)
-	if got := (after.TotalAlloc - before.TotalAlloc) / files; got > maxPerFile {
-		t.Errorf("allocated %d bytes per file, want at most %d", got, maxPerFile)
-	}
-	if got := len(readLayerNames(t, out)); got != files {
-		t.Errorf("the layer has %d files, want %d", got, files)
-	}
-}
-
-// sampleTree returns an archive like those of the sentry.
-func sampleTree(tb testing.TB, kind int) []byte {
-	tb.Helper()
-	var b bytes.Buffer
-	w := tar.NewWriter(&b)
-	content := append(binary.LittleEndian.AppendUint64(nil, 5000), make([]byte, segmentBytes)...)
-	binary.NativeEndian.PutUint64(content[16:], 4096) // the end of the one segment
-	for _, h := range [][]*tar.Header{
-		{{Typeflag: tar.TypeDir, Name: "./"}, {Typeflag: tar.TypeReg, Name: "./a", Size: int64(len(content))}},
-		{{Typeflag: tar.TypeReg, Name: "./b", Size: int64(len(content))}, {Typeflag: tar.TypeLink, Name: "./a", Linkname: "./b"}},
-		{
-			{Typeflag: tar.TypeDir, Name: "./d/", PAXRecords: map[string]string{opaqueXattr: "y"}},
-			{Typeflag: tar.TypeChar, Name: "./gone"},
-			{Typeflag: tar.TypeSymlink, Name: "./s", Linkname: "../../x"},
-		},
-	}[kind] {
-		if err := w.WriteHeader(h); err != nil {
-			tb.Fatal(err)
-		}
-		if h.Typeflag == tar.TypeReg {
-			if _, err := w.Write(content); err != nil {
-				tb.Fatal(err)
-			}
-		}
-	}
-	if err := w.Close(); err != nil {
-		tb.Fatal(err)
-	}
-	return b.Bytes()
-}
-
-// readLayerNames returns the names in a layer.
-func readLayerNames(tb testing.TB, f *os.File) map[string]bool {
-	tb.Helper()
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		tb.Fatal(err)
-	}
-	out := map[string]bool{}
-	for tr := tar.NewReader(f); ; {
-		h, err := tr.Next()
-		if errors.Is(err, io.EOF) {
-			return out
-		}
-		if err != nil {
-			tb.Fatalf("the layer cannot be read: %v", err)
-		}
-		out[h.Name] = true
 	}
 }

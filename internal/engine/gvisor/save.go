@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/layer"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
@@ -187,15 +188,15 @@ func (s *saveOp) create() error {
 
 // capture writes everything that must be from one moment.
 func (s *saveOp) capture(ctx context.Context) error {
-	layer := s.spec.Kind == engine.SaveLayer
-	if !layer && s.g.diskBytes() >= minShared && clonable(s.disk, s.pages()) {
+	isLayer := s.spec.Kind == engine.SaveLayer
+	if !isLayer && s.g.diskBytes() >= minShared && clonable(s.disk, s.pages()) {
 		// A reflink flushes its source. Flushing first shortens the time that the guest is frozen.
 		if err := s.disk.Sync(); err != nil {
 			return fmt.Errorf("flush the guest's disk: %w", err)
 		}
 		s.share = true
 	}
-	if s.spec.Hold || layer || s.writer != nil { // a layer or a base is written after the sentry is done
+	if s.spec.Hold || isLayer || s.writer != nil { // a layer or a base is written after the sentry is done
 		if err := s.e.freeze(ctx, s.g); err != nil {
 			return err
 		}
@@ -240,7 +241,7 @@ func (s *saveOp) layer() (engine.Saved, error) {
 	if _, err := s.tree.Seek(0, io.SeekStart); err != nil {
 		return engine.Saved{}, err
 	}
-	if err := writeLayer(out, bufio.NewReaderSize(s.tree, 1<<20), s.disk); err != nil {
+	if err := layer.Write(out, bufio.NewReaderSize(s.tree, 1<<20), s.disk); err != nil {
 		return engine.Saved{}, err
 	}
 	if err := out.Sync(); err != nil {

@@ -1,4 +1,5 @@
-package gvisor
+// Package layer converts the files that a sentry has saved into an OCI image layer. It does not trust the sentry.
+package layer
 
 import (
 	"archive/tar"
@@ -44,9 +45,9 @@ type layerEntry struct {
 	segments []segment
 }
 
-// writeLayer converts gVisor's archive of the overlay's upper layer into an OCI layer, sorted by name. In gVisor's archive each file lists
+// Write converts gVisor's archive of the overlay's upper layer into an OCI layer, sorted by name. In gVisor's archive each file lists
 // the disk segments of its content. The archive comes from the sentry and is validated.
-func writeLayer(out *os.File, tree io.Reader, disk *os.File) error {
+func Write(out *os.File, tree io.Reader, disk *os.File) error {
 	entries, err := readTree(io.LimitReader(tree, maxLayerTree))
 	if err != nil {
 		return err
@@ -153,7 +154,7 @@ func readSegments(r io.Reader, length int64) (int64, []segment, error) {
 	for raw = raw[sizeBytes:]; len(raw) > 0; raw = raw[segmentBytes:] {
 		e := binary.NativeEndian
 		s := segment{start: e.Uint64(raw), end: e.Uint64(raw[8:]), disk: e.Uint64(raw[16:])}
-		if s.start < last || s.start >= s.end || s.end > maxLayerFile || s.disk > maxFileSize {
+		if s.start < last || s.start >= s.end || s.end > maxLayerFile || s.disk > maxLayerFile {
 			return 0, nil, errdefs.Invalidf("the sentry reported an invalid file segment: bytes %d to %d at disk offset %d", s.start, s.end, s.disk)
 		}
 		last = s.end
