@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/cloister-dev/cloister/internal/engine/gvisor"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentrymain"
 )
 
 func main() {
-	gvisor.Maybe() // does not return in a sentry
+	sentrymain.Maybe() // does not return in a sentry
 	fmt.Fprintln(os.Stderr, "cloister-sentry is started by cloister, not by hand")
 	os.Exit(2)
 }

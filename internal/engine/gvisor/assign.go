@@ -8,13 +8,12 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/control/client"
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
-	"gvisor.dev/gvisor/runsc/config"
 
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/links"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -70,7 +69,6 @@ func (s *startOp) assign(ctx context.Context, p *prestartedSentry) error {
 	if err := os.Rename(s.e.socket(p.id), s.e.socket(id)); err != nil { // a listening socket can be renamed
 		return fmt.Errorf("rename the control socket of %s: %w", p.id, err)
 	}
-	p.sandbox.ControlSocketPath = s.e.socket(id)
 	s.sandbox, s.proc = p.sandbox, p.proc
 	group := limits.MemoryBytes + s.e.cfg.SentryBytes
 	if err := s.e.cgroups.Create(id, s.e.groupLimit(limits.MemoryBytes), limits.MilliCPU); err != nil {
@@ -87,7 +85,7 @@ func (s *startOp) assign(ctx context.Context, p *prestartedSentry) error {
 		return err
 	}
 	err = s.killable(ctx, func() error {
-		o := &assignment{ID: string(id), Spec: s.oci, Mounts: s.mountConfs(), MemoryBytes: limits.MemoryBytes, GroupBytes: group}
+		o := &sentryproto.Assignment{ID: string(id), Spec: s.oci, Mounts: s.mountConfs(), MemoryBytes: limits.MemoryBytes, GroupBytes: group}
 		pages, inFile := s.from.Files[checkpointfiles.PagesFileName]
 		o.FewPages = inFile && pages.Bytes <= fewPages
 		return sendAssignment(p.assignSock, o, append([]*os.File{image, disk}, s.dirs.ends...)...)
@@ -99,7 +97,7 @@ func (s *startOp) assign(ctx context.Context, p *prestartedSentry) error {
 }
 
 // sendAssignment sends a prestarted sentry its assignment and waits for the confirmation.
-func sendAssignment(c *net.UnixConn, o *assignment, files ...*os.File) error {
+func sendAssignment(c *net.UnixConn, o *sentryproto.Assignment, files ...*os.File) error {
 	if err := ipc.Send(c, o, files...); err != nil {
 		return fmt.Errorf("send assignment to the sentry: %w", err)
 	}
@@ -113,10 +111,7 @@ func sendAssignment(c *net.UnixConn, o *assignment, files ...*os.File) error {
 // connect sets up the guest's network. gVisor would use the network namespace of the sentry's process, but a prestarted sentry is in
 // another one. The sentry therefore receives sockets that were opened in the guest's namespace.
 func (s *startOp) connect() error {
-	if s.spec.NetNS == "" {
-		return nil
-	}
-	conn, err := client.ConnectTo(s.e.socket(s.spec.ID))
+	conn, err := s.e.dial(s.spec.ID)
 	if err != nil {
 		return fmt.Errorf("connect to the sentry: %w", err)
 	}
@@ -124,6 +119,8 @@ func (s *startOp) connect() error {
 	if err := links.Give(conn, s.spec.NetNS, &s.conf, s.from.Kind == engine.SaveMemory); err != nil {
 		return fmt.Errorf("set up the network: %w", err)
 	}
-	s.conf.Network = config.NetworkHost // stops gVisor from setting up the network again
 	return nil
 }
+
+// fewPages is the size in bytes up to which a checkpoint's pages are read without more threads.
+const fewPages = 32 << 20

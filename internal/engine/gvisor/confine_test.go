@@ -9,6 +9,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/confine/confinetest"
 )
 
@@ -21,25 +23,25 @@ func TestProcessesMatchTheSecurityModel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer copier.Close()
-	files, err := startFileServer(t.Context(), e.program, nil)
+	files, err := fileserver.Receive(t.Context(), e.program, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _, _ = files.wait() }()
+	defer func() { _, _ = files.Wait() }()
 	guests, err := e.List(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	confinetest.Check(t, "runsc-sandbox", guests[0].PID)
 	confinetest.Check(t, "cloister-mounts", recordedServers(e.bundle(s.ID))[0])
-	confinetest.Check(t, fileServerName, files.cmd.Process.Pid)
+	confinetest.Check(t, fileserver.Name, files.OS().Pid)
 	byName := map[string]int{}
 	for _, pid := range cgroup.Descendants(os.Getpid()) {
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		name, _, _ := strings.Cut(string(line), "\x00")
 		byName[name] = pid
 	}
-	for _, name := range []string{"cloister-bases", launcherName} {
+	for _, name := range []string{"cloister-bases", sentryproto.LauncherName} {
 		confinetest.Check(t, name, byName[name])
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentrymain"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 const (
@@ -167,7 +169,7 @@ func validCgroupName(s string) bool {
 
 // newConf returns gVisor's configuration, which is the same for all guests.
 func newConf(root string) (*config.Config, error) {
-	return parseConf([]string{
+	return sentryproto.ParseConf([]string{
 		"--root=" + root,
 		"--network=sandbox",
 		"--platform=systrap",
@@ -207,7 +209,7 @@ func moduleVersion() string {
 			}
 		}
 	}
-	return cmp.Or(filterVersion, "unknown")
+	return cmp.Or(sentrymain.FilterVersion, "unknown")
 }
 
 // Purge stops all guests and deletes the runtime directory and the parent cgroup. It also closes the sentry binary, so that the file system

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/enginetest"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 func TestEngine(t *testing.T) {
@@ -149,7 +150,7 @@ func descendants() []string {
 	var out []string
 	for _, pid := range cgroup.Descendants(os.Getpid()) {
 		raw, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "comm"))
-		if err == nil && string(raw) != launcherName+"\n" {
+		if err == nil && string(raw) != sentryproto.LauncherName+"\n" {
 			out = append(out, "process "+strconv.Itoa(pid)+" "+string(raw))
 		}
 	}

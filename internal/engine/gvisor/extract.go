@@ -7,10 +7,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
-
-// loadOnlyAnnotation tells a sentry to load its checkpoint and never run the guest.
-const loadOnlyAnnotation = "dev.cloister.load-only"
 
 // ExtractFiles implements engine.Extractor.
 func (e *Engine) ExtractFiles(ctx context.Context, spec engine.Spec, dir string) (engine.Saved, error) {
@@ -37,5 +35,5 @@ func (e *Engine) ExtractFiles(ctx context.Context, spec engine.Spec, dir string)
 // setLoadOnly makes the start load the guest without running it. The guest's locks stay with their holder.
 func (s *startOp) setLoadOnly() {
 	s.loadOnly, s.from.Holder = true, lockHolder{}
-	s.oci.Annotations[loadOnlyAnnotation] = "true"
+	s.oci.Annotations[sentryproto.LoadOnlyAnnotation] = "true"
 }

@@ -9,15 +9,13 @@ import (
 	"path/filepath"
 	"time"
 
-	"gvisor.dev/gvisor/pkg/control/client"
-	"gvisor.dev/gvisor/pkg/sentry/kernel"
-	"gvisor.dev/gvisor/pkg/urpc"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
@@ -31,20 +29,9 @@ const (
 )
 
 const (
-	// callIsPaused names Pauses.IsPaused on a sentry's control socket.
-	callIsPaused = "Pauses.IsPaused"
 	// callPoll is the interval for polling whether a sentry has completed its other calls.
 	callPoll = 50 * time.Millisecond
 )
-
-// Pauses runs in the sentry. The type is exported because gVisor's control server serves it.
-type Pauses struct{ kernel *kernel.Kernel }
-
-// IsPaused reports whether the kernel is paused. Tasks that the memory watch has stopped do not count.
-func (p *Pauses) IsPaused(_ *struct{}, paused *bool) error {
-	*paused = p.kernel.IsPaused()
-	return nil
-}
 
 // Thaw implements engine.Engine.
 func (e *Engine) Thaw(ctx context.Context, id types.SandboxID) error {
@@ -109,7 +96,7 @@ func (e *Engine) isFrozen(ctx context.Context, g *guest) (bool, error) {
 		return false, err
 	}
 	var frozen bool
-	if e.call(ctx, g, callIsPaused, &frozen) != nil {
+	if e.call(ctx, g, sentryproto.CallIsPaused, &frozen) != nil {
 		if frozen, err = e.inferFrozen(ctx, g); err != nil {
 			return false, err
 		}
@@ -120,7 +107,7 @@ func (e *Engine) isFrozen(ctx context.Context, g *guest) (bool, error) {
 	return true, e.recordFreezeState(g, stateFrozen)
 }
 
-// inferFrozen is for sentries of earlier releases, which lack callIsPaused. It pauses and resumes the guest once, which completes any pause
+// inferFrozen is for sentries of earlier releases, which lack sentryproto.CallIsPaused. It pauses and resumes the guest once, which completes any pause
 // in flight. If all tasks are still stopped afterwards, the guest was frozen before.
 func (e *Engine) inferFrozen(ctx context.Context, g *guest) (bool, error) {
 	if err := ctx.Err(); err != nil {
@@ -188,36 +175,6 @@ func (g *guest) writeFreezeState(text string) error {
 	}
 	if err != nil {
 		return fmt.Errorf("record freeze state: %w", err)
-	}
-	return nil
-}
-
-// call makes a control call without an argument to the guest's sentry.
-func (e *Engine) call(ctx context.Context, g *guest, method string, result any) error {
-	return e.callWith(ctx, g, method, nil, result)
-}
-
-// callWith makes a control call to the guest's sentry. If ctx is done first, the sentry still completes the call.
-func (e *Engine) callWith(ctx context.Context, g *guest, method string, arg, result any) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	conn, err := client.ConnectTo(e.socket(g.id))
-	if err != nil {
-		return fmt.Errorf("%w: connect to the sentry: %w", errdefs.ErrUnavailable, err)
-	}
-	defer func() { _ = conn.Close() }() // no data is pending
-	stop := context.AfterFunc(ctx, func() { _ = conn.Socket.Shutdown() })
-	defer stop()
-	err = conn.Call(method, arg, result)
-	if ctx.Err() != nil && err != nil {
-		return fmt.Errorf("%w: %s: %w", errdefs.ErrUnavailable, method, ctx.Err())
-	}
-	if remote, ok := errors.AsType[urpc.RemoteError](err); ok {
-		return fmt.Errorf("%w: %s: %s", errdefs.ErrUnavailable, method, oneLine([]byte(remote.Message)))
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %s: %w", errdefs.ErrUnavailable, method, err)
 	}
 	return nil
 }

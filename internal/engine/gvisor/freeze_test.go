@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 // isIdle reports whether an otherwise busy guest used almost no CPU time during a short wait. A frozen sentry still does occasional
@@ -98,7 +99,7 @@ func TestUnknownFreezeState(t *testing.T) {
 		t.Helper()
 		var reported bool
 		inferred, err := e.inferFrozen(testContext(t), g)
-		if err = errors.Join(err, e.call(testContext(t), g, callIsPaused, &reported)); err != nil || reported != want || inferred != want {
+		if err = errors.Join(err, e.call(testContext(t), g, sentryproto.CallIsPaused, &reported)); err != nil || reported != want || inferred != want {
 			t.Fatalf("reported %t, inferred %t, %v; want %t", reported, inferred, err, want)
 		}
 	}
@@ -203,5 +204,31 @@ func TestSaveFails(t *testing.T) {
 	}
 	if got := w.ask(t, "host"); got != "box-1" {
 		t.Error(got)
+	}
+}
+
+func TestAllStopped(t *testing.T) {
+	const (
+		stopped = "goroutine 1 [sync.Cond.Wait, 2 minutes]:\nx/kernel.(*Task).doStop(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
+		running = "goroutine 2 [chan receive]:\nx/kernel.(*Task).block(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
+		woken   = "goroutine 2 [runnable]:\nsync.runtime_notifyListWait(0x1)\nx/kernel.(*Task).doStop(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
+		other   = "goroutine 3 [running]:\nmain.main()\n"
+	)
+	for _, tt := range []struct {
+		stacks string
+		want   bool
+	}{
+		{stopped, true},
+		{running, false},
+		{woken, false},
+		{other, false},
+		{other + "\n" + stopped, true},
+		{stopped + "\n" + running, false},
+		{stopped + "\n" + woken, false},
+		{"", false},
+	} {
+		if got := allStopped([]byte(tt.stacks)); got != tt.want {
+			t.Errorf("got %t, want %t: %s", got, tt.want, fmt.Sprintf("%.200q", tt.stacks))
+		}
 	}
 }

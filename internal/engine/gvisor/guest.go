@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 const (
@@ -66,7 +67,7 @@ func (e *Engine) bundle(id types.SandboxID) string { return e.guests.Dir(id) }
 
 // socket returns the path of a guest's control socket.
 func (e *Engine) socket(id types.SandboxID) string {
-	return filepath.Join(e.cfg.Root, "runsc-"+string(id)+".sock")
+	return sentryproto.SocketPath(e.cfg.Root, string(id))
 }
 
 // adopt reattaches to a guest that an earlier daemon started.
@@ -148,19 +149,5 @@ func panicText(bundle string) string {
 	}
 	defer func() { _ = f.Close() }()                      // read-only
 	raw, _ := io.ReadAll(io.LimitReader(f, maxPanicText)) // a partial read is still useful
-	return oneLine(raw)
-}
-
-// oneLine returns the first line's printable characters.
-func oneLine(raw []byte) string {
-	out := make([]rune, 0, len(raw))
-	for _, r := range string(raw) {
-		if r == '\n' {
-			break
-		}
-		if r >= ' ' && r != 0x7f && r != '\uFFFD' {
-			out = append(out, r)
-		}
-	}
-	return string(out)
+	return sentryproto.OneLine(raw)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 )
 
 // gVisor encodes and decodes a whole kernel in the sentry's heap, which takes several times the kernel's own size. That memory
@@ -33,8 +34,6 @@ const (
 	loadFactor = 20
 	// treeFactor is the same for the archive of a checkpoint without memory. Measured: 3.
 	treeFactor = 4
-	// baseHeap is the heap of a sentry with next to no state. It needs no reservation.
-	baseHeap = 16 << 20
 	// baseLoad is the part of a restore's memory that needs no reservation, because every start may take as much.
 	baseLoad = 64 << 20
 	// largeHeap is the size above which a sentry is asked to release its garbage after a save or a restore.
@@ -112,7 +111,7 @@ func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKi
 	if g.lifted() { // do not mistake the garbage of an earlier save for state
 		e.restoreLimit(ctx, g)
 	}
-	heap := e.cgroups.AnonBytes(g.id) - baseHeap
+	heap := e.cgroups.AnonBytes(g.id) - memwatch.BaseHeap
 	need := heap*saveFactor + unlinked*unlinkedFactor
 	if kind != engine.SaveMemory {
 		need = heap / filesDivisor
@@ -225,7 +224,7 @@ func (e *Engine) tryLimit(ctx context.Context, g *guest) error {
 		g.loan.unsure = false
 	}
 	if e.cgroups.AnonBytes(g.id) > largeHeap {
-		_ = e.call(ctx, g, callReleaseMemory, nil) // sentries of earlier versions lack the call, and release memory within minutes
+		_ = e.call(ctx, g, memwatch.CallRelease, nil) // sentries of earlier versions lack the call, and release memory within minutes
 	}
 	if err := e.cgroups.LowerLimit(g.id, e.groupBytes(g)); err != nil {
 		return err

@@ -15,14 +15,11 @@ import (
 	"sync"
 	"syscall"
 
-	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/runsc/config"
-	runsc "gvisor.dev/gvisor/runsc/sandbox"
-	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -37,54 +34,15 @@ type launcher struct {
 	sock *net.UnixConn // nil while no launcher is running
 }
 
-// startRequest asks the launcher for a sentry, a mount server or an exit status. It has only the fields of runsc.Args that the engine uses.
-type startRequest struct {
-	// Ended, if not 0, requests the exit status of that PID.
-	Ended int `json:"ended,omitempty"`
-
-	// Dirs requests a mount server. The files are its sockets, and the files for joining a cgroup.
-	Dirs []mounts.Dir `json:"dirs,omitempty"`
-	// Locks counts the locked files between the two.
-	Locks int `json:"locks,omitempty"`
-	// Keep sets the number of prestarted mount servers.
-	Keep *int `json:"keep,omitempty"`
-
-	ID        string                     `json:"id,omitempty"`
-	Flags     []string                   `json:"flags,omitempty"` // gVisor's configuration
-	Spec      *specs.Spec                `json:"spec,omitempty"`
-	Bundle    string                     `json:"bundle,omitempty"`
-	Mounts    []specutils.GoferMountConf `json:"mounts,omitempty"`
-	FromFiles string                     `json:"from_files,omitempty"`
-	// Numbers are the --pass-fd numbers of the files that follow the disk and the mounts. Group means that the last file is a cgroup
-	// directory.
-	Numbers []int `json:"numbers,omitempty"`
-	Group   bool  `json:"group,omitempty"`
-}
-
-// startResponse is the launcher's response. Status is nil if the process is unknown or still running. Serve marks an interim response: the
-// sentry first needs its checkpoint served over the attached socket.
-type startResponse struct {
-	Serve   bool             `json:"serve,omitempty"`
-	Sandbox *runsc.Sandbox   `json:"sandbox,omitempty"`
-	Status  *unix.WaitStatus `json:"status,omitempty"`
-	Server  int              `json:"server,omitempty"` // PID of the mount server
-	Err     string           `json:"err,omitempty"`
-}
-
-// create runs runsc.New in the launcher. It calls serve if the sentry needs the files of a checkpoint.
-func (s *launcher) create(conf *config.Config, args *runsc.Args, serve func(sock uintptr) error) (*runsc.Sandbox, error) {
-	req := &startRequest{
-		ID: args.ID, Flags: conf.ToFlags(), Spec: args.Spec, Bundle: args.BundleDir, Mounts: args.GoferMountConfs,
-		FromFiles: args.FSRestoreImagePath, Group: args.CloneIntoCgroupFD != nil,
-	}
-	files := append([]*os.File{args.GoferFilestoreFiles[0]}, args.IOFiles...)
-	for number, f := range args.PassFiles {
+// create requests a sentry. files are its disk and mounts, numbered has its other files, and group is its cgroup or nil.
+func (s *launcher) create(req *sentryproto.StartRequest, files []*os.File, numbered map[int]*os.File, group *os.File) (*sentryproto.Sentry, error) {
+	for number, f := range numbered {
 		req.Numbers, files = append(req.Numbers, number), append(files, f)
 	}
-	if req.Group {
-		files = append(files, args.CloneIntoCgroupFD)
+	if req.Group = group != nil; req.Group {
+		files = append(files, group)
 	}
-	a, err := s.roundTrip(req, serve, files...)
+	a, err := s.roundTrip(req, files...)
 	if err != nil {
 		return nil, err
 	}
@@ -96,17 +54,17 @@ func (s *launcher) create(conf *config.Config, args *runsc.Args, serve func(sock
 
 // serve requests a mount server.
 func (s *launcher) serve(r *mounts.Request) (pid int, err error) {
-	return s.do(&startRequest{Dirs: r.Dirs, Locks: len(r.Locks)}, slices.Concat(r.Socks, r.Locks, r.Tasks)...)
+	return s.do(&sentryproto.StartRequest{Dirs: r.Dirs, Locks: len(r.Locks)}, slices.Concat(r.Socks, r.Locks, r.Tasks)...)
 }
 
 // setPrestartedServers sets the number of prestarted mount servers.
 func (s *launcher) setPrestartedServers(n int) error {
-	_, err := s.do(&startRequest{Keep: &n})
+	_, err := s.do(&sentryproto.StartRequest{Keep: &n})
 	return err
 }
 
-func (s *launcher) do(req *startRequest, files ...*os.File) (server int, err error) {
-	a, err := s.roundTrip(req, nil, files...)
+func (s *launcher) do(req *sentryproto.StartRequest, files ...*os.File) (server int, err error) {
+	a, err := s.roundTrip(req, files...)
 	if err != nil {
 		return 0, err
 	}
@@ -121,7 +79,7 @@ func (s *launcher) status(pid int) (status, bool) {
 	if s == nil {
 		return status{}, false
 	}
-	a, err := s.roundTrip(&startRequest{Ended: pid}, nil)
+	a, err := s.roundTrip(&sentryproto.StartRequest{Ended: pid})
 	if err != nil || a.Status == nil {
 		return status{}, false
 	}
@@ -129,7 +87,7 @@ func (s *launcher) status(pid int) (status, bool) {
 }
 
 // roundTrip sends a request with a new socket for the response, and waits for the response.
-func (s *launcher) roundTrip(req *startRequest, serve func(sock uintptr) error, files ...*os.File) (*startResponse, error) {
+func (s *launcher) roundTrip(req *sentryproto.StartRequest, files ...*os.File) (*sentryproto.StartResponse, error) {
 	ours, theirs, err := ipc.Pair()
 	if err != nil {
 		return nil, err
@@ -140,28 +98,15 @@ func (s *launcher) roundTrip(req *startRequest, serve func(sock uintptr) error, 
 	if err != nil {
 		return nil, fmt.Errorf("send request to the sentry launcher: %w", err)
 	}
-	for {
-		var a startResponse
-		along, err := ipc.Receive(ours, &a)
-		if errors.Is(err, io.EOF) {
-			return nil, errors.New("the sentry launcher has exited")
-		}
-		if err != nil || !a.Serve || len(along) != 1 {
-			return &a, err
-		}
-		var served startResponse
-		if err := serve(along[0].Fd()); err != nil {
-			served.Err = err.Error()
-		}
-		closefds.All(along)
-		if err := ipc.Send(ours, &served); err != nil {
-			return nil, fmt.Errorf("respond to the sentry launcher: %w", err)
-		}
+	var a sentryproto.StartResponse
+	if _, err = ipc.Receive(ours, &a); errors.Is(err, io.EOF) {
+		return nil, errors.New("the sentry launcher has exited")
 	}
+	return &a, err
 }
 
 // send sends a request to the launcher, and restarts the launcher if it has exited.
-func (s *launcher) send(req *startRequest, files []*os.File) error {
+func (s *launcher) send(req *sentryproto.StartRequest, files []*os.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sock != nil {
@@ -195,9 +140,9 @@ func (s *launcher) start() error {
 	defer closefds.All([]*os.File{silent, idle}) // as above
 	var said bytes.Buffer
 	cmd := exec.Command(s.program) //nolint:gosec,noctx // this binary or the sentry; it exits when its socket closes
-	cmd.Args, cmd.Env = []string{launcherName}, []string{}
+	cmd.Args, cmd.Env = []string{sentryproto.LauncherName}, []string{}
 	cmd.ExtraFiles = []*os.File{theirs}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = silent, &said, &said // gVisor chowns these, so none may be /dev/null
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = silent, &said, &said // launchers before 0.4 chown these, so none may be /dev/null
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	started := make(chan error)
 	go func() {
@@ -209,7 +154,7 @@ func (s *launcher) start() error {
 			return
 		}
 		if err := cmd.Wait(); err != nil {
-			s.log.LogAttrs(context.Background(), slog.LevelWarn, "sentry launcher exited", slog.Any("err", err), slog.String("text", oneLine(said.Bytes())))
+			s.log.LogAttrs(context.Background(), slog.LevelWarn, "sentry launcher exited", slog.Any("err", err), slog.String("text", sentryproto.OneLine(said.Bytes())))
 		}
 	}()
 	if err := <-started; err != nil {

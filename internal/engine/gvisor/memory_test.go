@@ -11,6 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 )
 
 // TestOOMKillsLargestProcess has one process exceed the memory limit, before and after a checkpoint.
@@ -155,8 +156,8 @@ func TestFileLimit(t *testing.T) {
 		}
 	}
 	want("put /etc/new text", ok) // copies /etc up from the image
-	want("files /n "+strconv.FormatInt(2*maxFiles(memory), 10), full)
-	want("inodes /", strconv.FormatInt(maxFiles(memory), 10)+" 0")
+	want("files /n "+strconv.FormatInt(2*memwatch.MaxFiles(memory), 10), full)
+	want("inodes /", strconv.FormatInt(memwatch.MaxFiles(memory), 10)+" 0")
 	want("spawn", ok)
 	want("rm /etc/gone", ok) // needs a whiteout
 	want("rmall /n/0", ok)

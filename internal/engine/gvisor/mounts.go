@@ -21,11 +21,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
-
-// sharedMount is the value of gVisor's mount hint for a directory that others may change.
-const sharedMount = "shared"
 
 // addMounts adds host directories to an OCI spec. Mount hints stop gVisor from caching shared directories.
 func addMounts(oci *specs.Spec, list []engine.Mount) {
@@ -38,7 +36,7 @@ func addMounts(oci *specs.Spec, list []engine.Mount) {
 		oci.Mounts = append(oci.Mounts, mount)
 		hint, share := runscboot.MountPrefix+"m"+strconv.Itoa(i)+".", "container"
 		if m.Shared {
-			share = sharedMount
+			share = sentryproto.SharedMount
 		}
 		oci.Annotations[hint+"source"], oci.Annotations[hint+"type"], oci.Annotations[hint+"share"] = m.Path, "bind", share
 	}
@@ -266,7 +264,7 @@ func changedMount(message string) string {
 	name, err := strconv.QuotedPrefix(text)
 	_, where, found := strings.Cut(text, ":/") // after the container's name
 	if err != nil || !found {
-		return oneLine([]byte("a file that was open is gone: " + text))
+		return sentryproto.OneLine([]byte("a file that was open is gone: " + text))
 	}
 	where, _, _ = strings.Cut(where, `"`)
 	name, _ = strconv.Unquote(name) // QuotedPrefix has checked it

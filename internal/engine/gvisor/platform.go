@@ -3,24 +3,14 @@ package gvisor
 import (
 	"os"
 
-	"gvisor.dev/gvisor/pkg/sentry/platform"
-
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/pauth"
-)
-
-// gVisor's platform intercepts a guest's system calls and page faults. The default is systrap. Saved processes depend on their platform:
-// systrap patches their code, and KVM gives them a larger address space.
-const (
-	platformSystrap = "systrap"
-	platformKVM     = "kvm"
-	kvmDevice       = "/dev/kvm"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 // checkKVM returns ErrUnsupported if the host has no usable KVM device.
 func checkKVM() error {
-	device, err := os.OpenFile(kvmDevice, os.O_RDWR, 0)
+	device, err := os.OpenFile(sentryproto.KVMDevice, os.O_RDWR, 0)
 	if err != nil {
 		return errdefs.Unsupportedf("gVisor's KVM platform is unavailable: %v; enable hardware virtualization, or turn off gvisor-kvm", err)
 	}
@@ -33,76 +23,4 @@ func (s *startOp) usesKVM() bool {
 		return s.from.KVM
 	}
 	return s.e.cfg.KVM
-}
-
-// reuseKVM makes a restore use the VM that the sentry created at its start. Creating another would need /proc, which is unmounted by then.
-func reuseKVM() {
-	if original, err := platform.Lookup(platformKVM); err == nil {
-		platform.Register(platformKVM, &singlePlatform{Constructor: original})
-	}
-}
-
-type singlePlatform struct {
-	platform.Constructor
-
-	created platform.Platform
-}
-
-// New implements platform.Constructor.
-func (s *singlePlatform) New(opts platform.Options) (_ platform.Platform, err error) {
-	if s.created != nil {
-		return s.created, opts.DeviceFile.Close()
-	}
-	s.created, err = s.Constructor.New(opts)
-	return s.created, err
-}
-
-// disablePointerAuth disables pointer authentication for guests on systrap. The first platform forks the process from which all guest
-// processes descend. The KVM platform uses constant keys.
-func disablePointerAuth() {
-	if original, err := platform.Lookup(platformSystrap); err == nil {
-		platform.Register(platformSystrap, &unsignedPlatform{Constructor: original})
-	}
-}
-
-type unsignedPlatform struct {
-	platform.Constructor
-
-	forked bool
-}
-
-// New implements platform.Constructor.
-func (u *unsignedPlatform) New(opts platform.Options) (p platform.Platform, err error) {
-	if u.forked { // a restore, during which seccomp may forbid prctl
-		return u.Constructor.New(opts)
-	}
-	u.forked = true
-	err = pauth.Without(func() (err error) {
-		p, err = u.Constructor.New(opts)
-		return err
-	})
-	return p, err
-}
-
-// onRestore calls f when a restore on systrap has created its platform and its memory file, before it decodes the kernel's state.
-// Preconditions: the sentry has created its first platform.
-func onRestore(f func(platform.Platform)) {
-	if original, err := platform.Lookup(platformSystrap); err == nil {
-		platform.Register(platformSystrap, &observedPlatform{original, f})
-	}
-}
-
-type observedPlatform struct {
-	platform.Constructor
-
-	created func(platform.Platform)
-}
-
-// New implements platform.Constructor.
-func (o *observedPlatform) New(opts platform.Options) (platform.Platform, error) {
-	p, err := o.Constructor.New(opts)
-	if err == nil {
-		o.created(p)
-	}
-	return p, err
 }

@@ -12,12 +12,11 @@ import (
 	"sync"
 	"time"
 
-	runsc "gvisor.dev/gvisor/runsc/sandbox"
-
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 const (
@@ -35,7 +34,7 @@ type prestartedSentry struct {
 	bundle     string
 	cpus       int64     // fixed when the sentry starts
 	created    time.Time // see prestartTTL
-	sandbox    *runsc.Sandbox
+	sandbox    *sentryproto.Sentry
 	proc       *process
 	assignSock *net.UnixConn // the sentry exits when this is closed
 }
@@ -87,7 +86,7 @@ func (e *Engine) prestart(ctx context.Context, id types.SandboxID, milliCPU int6
 	spec := engine.Spec{ID: id, Args: []string{"parked"}, Limits: types.Resources{MilliCPU: milliCPU, MemoryBytes: prestartMemory, DiskBytes: prestartMemory}}
 	s := &startOp{e: e, prestarted: true, spec: spec, bundle: e.bundle(id), oci: ociSpec(spec, e.bundle(id)), version: moduleVersion()}
 	s.configure()
-	if err := s.createSentry(ctx, null, null, map[int]*os.File{assignmentFile: theirs}); err != nil {
+	if err := s.createSentry(ctx, null, null, map[int]*os.File{sentryproto.AssignmentFile: theirs}); err != nil {
 		_ = orders.Close() // the sentry exits
 		if s.proc != nil {
 			s.proc.killAndClose(ctx)

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
 )
 
@@ -99,7 +100,7 @@ func findSentries(bundle string) []int {
 			continue
 		}
 		raw, err := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline"))
-		if err == nil && bytes.HasPrefix(raw, []byte("runsc-sandbox\x00")) && bytes.Contains(raw, want) {
+		if err == nil && bytes.HasPrefix(raw, []byte(sentryproto.SentryName+"\x00")) && bytes.Contains(raw, want) {
 			out = append(out, pid)
 		}
 	}

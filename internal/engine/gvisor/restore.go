@@ -2,19 +2,17 @@ package gvisor
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 
-	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
-	"gvisor.dev/gvisor/runsc/config"
-	"gvisor.dev/gvisor/runsc/gvisorbinaries"
+	runscboot "gvisor.dev/gvisor/runsc/boot"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -46,63 +44,35 @@ func checkpointOf(spec *engine.Spec) (manifest, error) {
 	return m, nil
 }
 
-// gVisor requests a file server if the checkpoint directory contains serverFile. It does not interpret the file's content.
-const (
-	serverFile    = "gcs_opts.json"
-	serverSock    = 3 // index of the socket among the server's files
-	serverOpts    = 4 // index of serverFile
-	maxServerFile = 4 << 10
-)
-
-// fileProvider serves the files of a checkpoint over a socket.
-type fileProvider interface{ serve(sock uintptr) error }
-
-// starts maps the bundle of each start that may need a file server to its fileProvider.
-//
-//nolint:gochecknoglobals // gVisor's hook is global
-var starts sync.Map
-
-// hookFileServer makes gVisor get its file servers from starts.
-//
-//nolint:gochecknoglobals // as above
-var hookFileServer = sync.OnceFunc(func() {
-	gvisorbinaries.UsagePolicy = config.SidecarUsageLegacyEmbedded // later gVisor versions ignore the hook by default
-	gvisorbinaries.CheckpointGofer.DeclareEmbedded(nil, func(o gvisorbinaries.Options) (int, error) {
-		s, err := providerFor(o.Files)
-		if err != nil {
-			return 0, err
-		}
-		return 0, s.serve(o.Files[serverSock])
-	})
-})
-
-// providerFor returns the start for which gVisor requests a file server.
-func providerFor(files []uintptr) (fileProvider, error) {
-	if len(files) <= serverOpts {
-		return nil, fmt.Errorf("file server request has only %d files", len(files))
+// restore makes the sentry load a memory checkpoint and run it.
+func (s *startOp) restore(ctx context.Context) error {
+	if err := s.offerBases(ctx); err != nil {
+		return err
 	}
-	raw := make([]byte, maxServerFile)
-	n, err := unix.Pread(int(files[serverOpts]), raw, 0)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", serverFile, err)
-	}
-	var bundle string
-	if err := json.Unmarshal(raw[:n], &bundle); err != nil {
-		return nil, fmt.Errorf("parse %s: %w", serverFile, err)
-	}
-	s, ok := starts.Load(bundle)
-	if !ok {
-		return nil, fmt.Errorf("no start is in progress in %s", bundle)
-	}
-	return s.(fileProvider), nil //nolint:errcheck // nothing else is stored
-}
-
-// image returns the directory in which gVisor expects the checkpoint.
-func (s *startOp) image() string {
+	opts := &runscboot.RestoreOpts{UseCheckpointGofer: s.share, HavePagesFile: !s.share, HaveDeviceFile: s.usesKVM()}
+	defer func() { closefds.All(opts.Files) }() // the sentry has duplicates
 	if s.share {
-		return s.bundle
+		if err := s.startFileServer(); err != nil {
+			return err
+		}
+		opts.Files = append(opts.Files, s.files.Sock)
+	} else {
+		files, err := s.checkpointFiles()
+		for _, name := range kindFiles(engine.SaveMemory) {
+			opts.Files = append(opts.Files, files[name])
+		}
+		if err != nil {
+			return fmt.Errorf("open checkpoint: %w", err)
+		}
 	}
-	return s.spec.Checkpoint
+	if opts.HaveDeviceFile {
+		device, err := os.OpenFile(sentryproto.KVMDevice, os.O_RDWR, 0)
+		if err != nil {
+			return err
+		}
+		opts.Files = append(opts.Files, device)
+	}
+	return s.call(runscboot.ContMgrRestore, opts)
 }
 
 // prepareShare decides whether a file server provides the checkpoint. That pays off if it can reflink blocks into the guest's new disk.
@@ -119,23 +89,11 @@ func (s *startOp) prepareShare(disk *os.File) error {
 		s.share = clonable(pages, disk)
 		_ = pages.Close() // read-only
 	}
-	if !s.share {
-		return nil
-	}
-	raw, err := json.Marshal(s.bundle)
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", serverFile, err)
-	}
-	hookFileServer()
-	starts.Store(s.bundle, s)
-	if err := os.WriteFile(filepath.Join(s.bundle, serverFile), raw, fileMode); err != nil {
-		return fmt.Errorf("write %s: %w", serverFile, err)
-	}
 	return nil
 }
 
-// serve starts the checkpoint's file server in the guest's cgroup, because a page is charged to the process that first touches it.
-func (s *startOp) serve(sock uintptr) error {
+// startFileServer starts the checkpoint's file server in the guest's cgroup, because a page is charged to the process that first touches it.
+func (s *startOp) startFileServer() error {
 	files, err := s.checkpointFiles()
 	defer func() {
 		for _, f := range files {
@@ -151,18 +109,8 @@ func (s *startOp) serve(sock uintptr) error {
 	}
 	defer closefds.All(tasks)
 	defer func() { _ = dir.Close() }() // may be nil
-	dup, err := unix.FcntlInt(sock, unix.F_DUPFD_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	server := os.NewFile(uintptr(dup), "server")
-	defer func() { _ = server.Close() }() // as above
-	p := &fileProcess{program: s.program}
-	if err := p.start(context.Background(), server, files, fileServerArgs{Files: map[string]int{}}, cgroupTarget{dir, tasks}); err != nil {
-		return err
-	}
-	s.files = p
-	return nil
+	s.files, err = fileserver.Provide(s.program, files, fileserver.Cgroup{Dir: dir, Tasks: tasks})
+	return err
 }
 
 // checkpointFiles opens the files to serve.
@@ -183,7 +131,6 @@ func (s *startOp) checkpointFiles() (map[string]*os.File, error) {
 
 // stopFileServer stops the file server, if there is one.
 func (s *startOp) stopFileServer() error {
-	starts.Delete(s.bundle)
 	if s.receiver != nil {
 		s.receiver.close()
 	}
@@ -191,8 +138,8 @@ func (s *startOp) stopFileServer() error {
 		return nil
 	}
 	if s.from.Kind == engine.SaveFiles {
-		return s.files.kill() // the sentry never disconnects
+		return s.files.Kill() // the sentry never disconnects
 	}
-	_, err := s.files.wait()
+	_, err := s.files.Wait()
 	return err
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
 )
 
 // TestRestoredConnections checks that a restore closes a guest's connections, keeps its listeners and corrects its clock.
@@ -146,7 +147,7 @@ func TestRestoredLimits(t *testing.T) {
 		}
 		for _, pid := range e.cgroups.PIDs(r.ID) {
 			raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-			if strings.HasPrefix(string(raw), fileServerName) {
+			if strings.HasPrefix(string(raw), fileserver.Name) {
 				t.Errorf("process %d still serves files", pid)
 			}
 		}

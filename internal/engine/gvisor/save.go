@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/layer"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
@@ -267,12 +268,12 @@ func (s *saveOp) requestSave(ctx context.Context) error {
 	for i, name := range s.names {
 		names[name] = s.files[i]
 	}
-	server, err := startFileServer(ctx, s.fileServerProgram(), names)
+	server, err := fileserver.Receive(ctx, s.fileServerProgram(), names)
 	if err != nil {
 		return err
 	}
-	err = s.callSave(ctx, []*os.File{server.sock})
-	said, serverErr := server.wait()
+	err = s.callSave(ctx, []*os.File{server.Sock})
+	said, serverErr := server.Wait()
 	s.shared = said.Shared
 	return errors.Join(serverErr, err)
 }
@@ -371,7 +372,7 @@ func (s *saveOp) close() {
 
 // clonable reports whether the blocks of from can be reflinked into the empty file to.
 func clonable(from, to *os.File) bool {
-	return sparse.Reflink(to, 0, from, 0, cloneAlign) == nil && to.Truncate(0) == nil
+	return sparse.Reflink(to, 0, from, 0, fileserver.CloneAlign) == nil && to.Truncate(0) == nil
 }
 
 func diskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

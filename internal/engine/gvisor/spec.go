@@ -13,10 +13,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 const (
-	maxOpenFiles = 1 << 20
 
 	// The offset of an EROFS superblock, and its little-endian magic number.
 	erofsSuperOffset = 1024
@@ -59,7 +59,7 @@ func ociSpec(s engine.Spec, bundle string) *specs.Spec {
 			Cwd:          "/",
 			Capabilities: guestCapabilities(),
 			Rlimits: []specs.POSIXRlimit{
-				{Type: "RLIMIT_NOFILE", Soft: maxOpenFiles, Hard: maxOpenFiles},
+				{Type: "RLIMIT_NOFILE", Soft: sentryproto.MaxOpenFiles, Hard: sentryproto.MaxOpenFiles},
 			},
 		},
 		Mounts: []specs.Mount{
@@ -100,7 +100,7 @@ func guestCapabilities() *specs.LinuxCapabilities {
 }
 
 // writeBundle writes a new sentry's config.json, which gVisor opens by name, and its boot.json, which is returned open.
-func writeBundle(bundle string, spec *specs.Spec, b boot) (*os.File, error) {
+func writeBundle(bundle string, spec *specs.Spec, b sentryproto.Boot) (*os.File, error) {
 	raw, err := json.Marshal(spec)
 	if err != nil {
 		return nil, fmt.Errorf("encode spec: %w", err)

@@ -15,13 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	"gvisor.dev/gvisor/pkg/urpc"
+	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/config"
-	runsc "gvisor.dev/gvisor/runsc/sandbox"
 	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
@@ -48,10 +50,10 @@ type startOp struct {
 	conf       config.Config
 	oci        *specs.Spec
 	disk       unix.Stat_t
-	sandbox    *runsc.Sandbox
+	sandbox    *sentryproto.Sentry
 	proc       *process
 	from       manifest // of spec.Checkpoint
-	files      *fileProcess
+	files      *fileserver.Process
 	prestarted bool            // the sentry is being prestarted
 	share      bool            // a file server provides the checkpoint
 	receiver   *streamReceiver // nil without spec.Stream
@@ -128,7 +130,7 @@ func (s *startOp) configure() {
 	s.conf = *s.e.conf
 	s.conf.PanicLog = filepath.Join(s.bundle, panicFile)
 	if s.usesKVM() {
-		s.conf.Platform = platformKVM
+		s.conf.Platform = sentryproto.PlatformKVM
 	}
 	if s.spec.NetNS == "" && !s.prestarted {
 		s.conf.Network = config.NetworkNone
@@ -225,11 +227,11 @@ func (s *startOp) open() (image, disk *os.File, err error) {
 	return image, disk, nil
 }
 
-// createSentry starts a sentry with the given image and disk. others are additional files by --pass-fd number.
+// createSentry starts a sentry with the given image and disk. others are additional files by their numbers in sentryproto.
 func (s *startOp) createSentry(ctx context.Context, image, disk *os.File, others map[int]*os.File) error {
 	id, limits := s.spec.ID, s.spec.Limits
 	group := limits.MemoryBytes + s.e.cfg.SentryBytes
-	params, err := writeBundle(s.bundle, s.oci, boot{CPUs: guestCPUs(limits.MilliCPU), MemoryBytes: limits.MemoryBytes, GroupBytes: group})
+	params, err := writeBundle(s.bundle, s.oci, sentryproto.Boot{CPUs: guestCPUs(limits.MilliCPU), MemoryBytes: limits.MemoryBytes, GroupBytes: group})
 	if err != nil {
 		return fmt.Errorf("write bundle of %s: %w", id, err)
 	}
@@ -257,23 +259,15 @@ func (s *startOp) createSentry(ctx context.Context, image, disk *os.File, others
 	if err != nil {
 		return fmt.Errorf("start sentry %s: %w", id, err)
 	}
-	passed := map[int]*os.File{bootFile: params}
+	passed := map[int]*os.File{sentryproto.BootFile: params}
 	maps.Copy(passed, others)
 	for i, f := range tasks {
-		passed[joinFile+i] = f
+		passed[sentryproto.JoinFile+i] = f
 	}
 	for i, f := range watched {
-		passed[memoryFile+i] = f
+		passed[sentryproto.MemoryFile+i] = f
 	}
-	args := &runsc.Args{
-		ID: string(id), Spec: s.oci, BundleDir: s.bundle,
-		IOFiles: append([]*os.File{image}, s.dirs.ends...), GoferFilestoreFiles: []*os.File{disk}, GoferMountConfs: s.mountConfs(),
-		CloneIntoCgroupFD: dir, PassFiles: passed,
-	}
-	if s.from.Kind == engine.SaveFiles {
-		args.FSRestoreImagePath = s.image()
-	}
-	return s.spawn(ctx, args)
+	return s.spawn(ctx, append([]*os.File{disk, image}, s.dirs.ends...), passed, dir)
 }
 
 // rootMount returns the configuration of the guest's root: an EROFS image with a writable overlay.
@@ -301,18 +295,25 @@ func (s *startOp) scratch() (*os.File, error) {
 	return f, nil
 }
 
-// spawn starts the sentry in its cgroup.
-func (s *startOp) spawn(ctx context.Context, args *runsc.Args) error {
+// spawn starts the sentry in its cgroup. The arguments are those of launcher.create.
+func (s *startOp) spawn(ctx context.Context, files []*os.File, numbered map[int]*os.File, group *os.File) error {
+	if s.from.Kind == engine.SaveFiles {
+		if err := s.startFileServer(); err != nil {
+			return err
+		}
+		numbered[sentryproto.CheckpointFile] = s.files.Sock
+	}
+	req := &sentryproto.StartRequest{ID: string(s.spec.ID), Flags: s.conf.ToFlags(), Spec: s.oci, Bundle: s.bundle, Mounts: s.mountConfs()}
 	parent, done := s.launcher()
 	defer done()
 	err := s.killable(ctx, func() (err error) {
-		s.sandbox, err = parent.create(&s.conf, args, s.serve)
+		s.sandbox, err = parent.create(req, files, numbered, group)
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("start sentry %s: %w", s.spec.ID, err)
 	}
-	if s.proc, err = openProcess(s.sandbox.Getpid(), 0); err != nil {
+	if s.proc, err = openProcess(s.sandbox.PID, 0); err != nil {
 		return fmt.Errorf("open sentry %s: %w", s.spec.ID, err)
 	}
 	s.proc.parent = parent
@@ -327,20 +328,13 @@ func (s *startOp) runGuest(ctx context.Context) error {
 	s.restoring = s.from.Kind != ""
 	ctx, fed := s.startFeed(ctx)
 	err := s.killable(ctx, func() error {
-		switch s.from.Kind {
-		case engine.SaveMemory:
-			if err := s.offerBases(ctx); err != nil {
-				return err
-			}
-			return s.sandbox.Restore(&s.conf, s.oci, s.sandbox.ID, s.image(), false, false, nil)
-		case engine.SaveFiles:
-			if err := s.sandbox.StartRoot(&s.conf, s.oci); err != nil {
-				return err
-			}
-			return s.sandbox.WaitFSRestore(s.sandbox.ID)
-		case engine.SaveLayer: // rejected earlier
+		if s.from.Kind == engine.SaveMemory {
+			return s.restore(ctx)
 		}
-		return s.sandbox.StartRoot(&s.conf, s.oci)
+		if err := s.call(runscboot.ContMgrRootContainerStart, &s.sandbox.ID); err != nil || s.from.Kind != engine.SaveFiles {
+			return err
+		}
+		return s.call(runscboot.ContMgrWaitFSRestore, &runscboot.WaitFSRestoreArgs{CID: s.sandbox.ID})
 	})
 	if err = fed(err); err != nil {
 		if text := panicText(s.bundle); text != "" {
@@ -417,13 +411,13 @@ func (s *startOp) classifyError(err error) error {
 		return onFile
 	}
 	var remote urpc.RemoteError
-	if errors.As(err, &remote) && s.proc != nil && !s.proc.Ended() {
-		return errdefs.Invalidf("sandbox %s: run %q: %s", s.spec.ID, s.spec.Args[0], oneLine([]byte(remote.Message)))
+	if errors.As(err, &remote) && s.from.Kind != engine.SaveMemory && s.proc != nil && !s.proc.Ended() {
+		return errdefs.Invalidf("sandbox %s: run %q: %s", s.spec.ID, s.spec.Args[0], sentryproto.OneLine([]byte(remote.Message)))
 	}
 	text := panicText(s.bundle)
 	// An OOM kill or a full disk does not mean that the checkpoint is invalid.
 	if s.restoring && !diskFull(err) && s.e.cgroups.OOMKills(s.spec.ID) == 0 && (text != "" || !s.proc.Ended()) {
-		return errdefs.Invalidf("sandbox %s: checkpoint %s: %s", s.spec.ID, s.spec.Checkpoint, oneLine([]byte(err.Error()+" "+text)))
+		return errdefs.Invalidf("sandbox %s: checkpoint %s: %s", s.spec.ID, s.spec.Checkpoint, sentryproto.OneLine([]byte(err.Error()+" "+text)))
 	}
 	if text != "" {
 		err = fmt.Errorf("%w: %s", err, text)

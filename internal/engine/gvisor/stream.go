@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -30,8 +31,6 @@ import (
 // through a pipe. On the receiving side they take the reverse path, so no pages file is written.
 
 const (
-	// pipeBytes is the buffer size of the pages' pipe.
-	pipeBytes = 1 << 20
 	// maxStreamed limits each file of a stream other than the pages, in bytes.
 	maxStreamed = 4 << 30
 	// loadTick is the interval for polling whether a sentry has loaded its state.
@@ -41,16 +40,6 @@ const (
 // streamedFiles returns the files that precede the pages.
 func streamedFiles() []string {
 	return []string{checkpointfiles.StateFileName, checkpointfiles.PagesMetadataFileName}
-}
-
-// newPipe creates a blocking pipe for pages.
-func newPipe() (r, w *os.File, err error) {
-	var fds [2]int
-	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
-		return nil, nil, fmt.Errorf("create pipe: %w", err)
-	}
-	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, pipeBytes) // a smaller buffer is only slower
-	return os.NewFile(uintptr(fds[0]), "pages"), os.NewFile(uintptr(fds[1]), "pages"), nil
 }
 
 // newMemfd creates a memfd.
@@ -96,13 +85,13 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 		return engine.Saved{}, err
 	}
 	defer closeFiles(files)
-	pages, in, err := newPipe()
+	pages, in, err := fileserver.NewPipe()
 	if err != nil {
 		return engine.Saved{}, err
 	}
 	defer func() { _ = pages.Close() }() // read-only
 	files[checkpointfiles.PagesFileName] = in
-	server, err := startFileServer(ctx, s.fileServerProgram(), files)
+	server, err := fileserver.Receive(ctx, s.fileServerProgram(), files)
 	_ = in.Close() // the server has a duplicate
 	delete(files, checkpointfiles.PagesFileName)
 	if err != nil {
@@ -118,8 +107,8 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 		sent <- err
 	}()
 	s.served = true
-	askErr := s.callSave(ctx, []*os.File{server.sock})
-	_, serverErr := server.wait()
+	askErr := s.callSave(ctx, []*os.File{server.Sock})
+	_, serverErr := server.Wait()
 	if sendErr := <-sent; sendErr != nil { // the other errors are consequences
 		return engine.Saved{}, fmt.Errorf("send: %w", sendErr)
 	}
@@ -128,7 +117,7 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 
 // send writes the stream. The other files are complete once the first page arrives.
 func (s *saveOp) send(files map[string]*os.File, pages *os.File) (engine.Saved, error) {
-	buf := make([]byte, pipeBytes)
+	buf := make([]byte, fileserver.PipeBytes)
 	n, err := pages.Read(buf)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return engine.Saved{}, err
@@ -171,7 +160,7 @@ func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err er
 	if err != nil {
 		return saved, err
 	}
-	for (4+int64(len(raw))+saved.Bytes)%cloneAlign != 0 { // aligned pages can be matched with the blocks of a checkpoint
+	for (4+int64(len(raw))+saved.Bytes)%fileserver.CloneAlign != 0 { // aligned pages can be matched with the blocks of a checkpoint
 		raw = append(raw, ' ')
 	}
 	if _, err := s.spec.Stream.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(raw))), raw...)); err != nil { //nolint:gosec // small
@@ -257,11 +246,11 @@ func (s *startOp) openReceiver() error {
 	}
 	in := &streamReceiver{from: s.spec.Stream, files: files}
 	s.receiver = in
-	if files[spillFile], err = os.OpenFile(s.spec.ScratchDir, os.O_RDWR|unix.O_TMPFILE, fileMode); err != nil {
-		delete(files, spillFile)
+	if files[fileserver.SpillFile], err = os.OpenFile(s.spec.ScratchDir, os.O_RDWR|unix.O_TMPFILE, fileMode); err != nil {
+		delete(files, fileserver.SpillFile)
 		return fmt.Errorf("create spill file: %w", err)
 	}
-	files[checkpointfiles.PagesFileName], in.pages, err = newPipe()
+	files[checkpointfiles.PagesFileName], in.pages, err = fileserver.NewPipe()
 	if err != nil {
 		delete(files, checkpointfiles.PagesFileName)
 	}
@@ -283,10 +272,10 @@ func (in *streamReceiver) close() {
 	}
 }
 
-// feed passes the pages to the sentry as they arrive. The guest cannot run until the pipe ends with runMarker, so with Hold it is frozen
+// feed passes the pages to the sentry as they arrive. The guest cannot run until the pipe ends with fileserver.RunMarker, so with Hold it is frozen
 // before that. If the daemon dies first, the sentry waits until it is killed.
 func (s *startOp) feed(ctx context.Context) error {
-	switch _, err := io.CopyBuffer(onlyWriter{s.receiver.pages}, onlyReader{s.receiver.from}, make([]byte, pipeBytes)); {
+	switch _, err := io.CopyBuffer(onlyWriter{s.receiver.pages}, onlyReader{s.receiver.from}, make([]byte, fileserver.PipeBytes)); {
 	case errors.Is(err, unix.EPIPE):
 		return errdefs.Unavailablef("the guest was not loaded, possibly for lack of disk space or memory: %v", err)
 	case err != nil:
@@ -297,7 +286,7 @@ func (s *startOp) feed(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := io.WriteString(s.receiver.pages, runMarker); err != nil {
+	if _, err := io.WriteString(s.receiver.pages, fileserver.RunMarker); err != nil {
 		return err
 	}
 	return s.receiver.pages.Close()
@@ -355,7 +344,7 @@ func (s *startOp) startFeed(ctx context.Context) (inner context.Context, done fu
 			cancel(err)
 			s.receiver.close()
 			if s.files != nil {
-				_ = s.files.cmd.Process.Kill() // unblocks feed
+				_ = s.files.OS().Kill() // unblocks feed
 			}
 			<-fed
 			return cmp.Or(cause, err)

@@ -6,41 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
-
-func TestTakeFiles(t *testing.T) {
-	rest, taken := takeFiles([]string{
-		"runsc-sandbox", "--root=/r", "boot", "--pass-fd=9:268435456", "--pass-fd=10:268435457", "--pass-fd=4:5",
-		"--pass-fd=x:268435456", "--pass-fd=11:999999999", "--pass-fd=1", "id",
-	})
-	wantRest := []string{
-		"runsc-sandbox", "--root=/r", "boot", "--pass-fd=4:5", "--pass-fd=x:268435456", "--pass-fd=11:999999999", "--pass-fd=1", "id",
-	}
-	if diff := cmp.Diff(wantRest, rest); diff != "" {
-		t.Error(diff)
-	}
-	if diff := cmp.Diff(map[int]int{bootFile: 9, joinFile: 10}, taken); diff != "" {
-		t.Error(diff)
-	}
-}
-
-func TestWithGuestSize(t *testing.T) {
-	got := withGuestSize([]string{"a", "boot", "--total-host-memory", "9", "--total-memory", "9", "boot"}, boot{CPUs: 2, MemoryBytes: 512})
-	want := []string{"a", "boot", "--cpu-num=2", "--total-host-memory", "512", "--total-memory", "512", "boot"}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
-	}
-	// Arguments of another shape are left alone.
-	if diff := cmp.Diff([]string{"--total-memory"}, withGuestSize([]string{"--total-memory"}, boot{})); diff != "" {
-		t.Error(diff)
-	}
-}
 
 func TestGuestCPUs(t *testing.T) {
 	for milli, want := range map[int64]int64{1: 1, 500: 1, 1000: 1, 1001: 2, 1500: 2, 8000: 8} {
@@ -82,7 +54,7 @@ func TestOneLine(t *testing.T) {
 	for in, want := range map[string]string{
 		"": "", "panic: x\ngoroutine 1": "panic: x", "a\x1b[31mb\x00c": "a[31mbc", "\xff\xfeü": "ü", "\n": "",
 	} {
-		if got := oneLine([]byte(in)); got != want {
+		if got := sentryproto.OneLine([]byte(in)); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // until they are garbage-collected.
 
 // Give moves the links and routes of the namespace at path to the sentry behind conn. restored means that the sentry will load a memory
-// checkpoint.
+// checkpoint. With an empty path, the sentry gets only a loopback link.
 func Give(conn *urpc.Client, path string, conf *config.Config, restored bool) error {
 	args, err := take(path, conf)
 	defer func() {
@@ -42,6 +42,9 @@ func Give(conn *urpc.Client, path string, conf *config.Config, restored bool) er
 // take removes the addresses from the namespace's links and returns the sentry's network configuration. The caller closes args.Files, also
 // after an error.
 func take(path string, conf *config.Config) (args boot.CreateLinksAndRoutesArgs, err error) {
+	if path == "" {
+		return boot.CreateLinksAndRoutesArgs{LoopbackLinks: []boot.LoopbackLink{boot.DefaultLoopbackLink}}, nil
+	}
 	if own, err := isOwn(path); err != nil || own {
 		return args, errors.Join(err, fmt.Errorf("%s is the host's own network namespace", path))
 	}

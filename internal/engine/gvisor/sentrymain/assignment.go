@@ -1,4 +1,4 @@
-package gvisor
+package sentrymain
 
 import (
 	"encoding/json"
@@ -14,35 +14,17 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	sentryusage "gvisor.dev/gvisor/pkg/sentry/usage"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
-	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
-
-// assignmentFile is the --pass-fd number of the socket on which a prestarted sentry receives its assignment.
-const assignmentFile = memoryFile + memoryFiles
-
-// assignment gives a guest to a prestarted sentry. The message's files are the image, the guest's disk and one socket per mount.
-type assignment struct {
-	ID   string      `json:"id"`
-	Spec *specs.Spec `json:"spec"`
-	// Mounts are the root, with the guest's disk limit, followed by the host directories.
-	Mounts []specutils.GoferMountConf `json:"mounts"`
-	// MemoryBytes and GroupBytes are as in boot.
-	MemoryBytes int64 `json:"memory_bytes"`
-	GroupBytes  int64 `json:"group_bytes"`
-	// FewPages means that the guest is restored from a checkpoint directory with at most fewPages bytes of memory and disk.
-	FewPages bool `json:"few_pages"`
-}
-
-const fewPages = 32 << 20
 
 // warmUpDecoder warms up the JSON decoder's type cache for the messages of a start. Filling it takes longer than decoding them.
 func warmUpDecoder() error {
 	var errs []error
-	for _, v := range []any{&assignment{}, &runscboot.CreateLinksAndRoutesArgs{}, &runscboot.RestoreOpts{}} {
+	for _, v := range []any{&sentryproto.Assignment{}, &runscboot.CreateLinksAndRoutesArgs{}, &runscboot.RestoreOpts{}} {
 		errs = append(errs, json.Unmarshal([]byte("{}"), v))
 	}
 	return errors.Join(errs...)
@@ -67,8 +49,8 @@ type placeholder struct {
 }
 
 // await waits for the assignment and applies it. It exits the process if the daemon has disconnected.
-func (p *placeholder) await(sock int, l *runscboot.Loader) (*assignment, error) {
-	var o assignment
+func (p *placeholder) await(sock int, l *runscboot.Loader) (*sentryproto.Assignment, error) {
+	var o sentryproto.Assignment
 	got, err := ipc.Await(sock, &o)
 	if errors.Is(err, io.EOF) {
 		unix.Exit(0)
@@ -105,10 +87,9 @@ func confirm(sock int) error {
 }
 
 // apply replaces the placeholder configuration with the assignment. The loader shares the spec, and its derived fields are updated.
-func (p *placeholder) apply(l *runscboot.Loader, o *assignment) (err error) {
+func (p *placeholder) apply(l *runscboot.Loader, o *sentryproto.Assignment) (err error) {
 	sentryusage.MinimumTotalMemoryBytes, sentryusage.MaximumTotalMemoryBytes = uint64(o.MemoryBytes), uint64(o.MemoryBytes) //nolint:gosec // not negative
 	tmpfs.SetTotalHostMem(sentryusage.MaximumTotalMemoryBytes)
-	watching.resize(o.MemoryBytes, o.GroupBytes)
 	*p.spec = *o.Spec
 	first := private.LoaderFirstProcess.Of(l)
 	first.Argv, first.Envv = o.Spec.Process.Args, o.Spec.Process.Env

@@ -1,10 +1,8 @@
-package gvisor
+package fileserver
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -222,54 +220,4 @@ func FuzzTransfers(f *testing.F) {
 			t.Errorf("the served file has %d bytes, %v", st.Size(), err)
 		}
 	})
-}
-
-// FuzzManifest parses arbitrary checkpoint.json files.
-func FuzzManifest(f *testing.F) {
-	good, err := json.Marshal(manifest{
-		Format: manifestFormat, Engine: engineName, Version: "v1", Arch: "amd64", Kind: "memory",
-		Files: map[string]savedFile{"checkpoint.img": {Bytes: 1, CRC32C: 1 << 31}, "pages.img": {Bytes: 2}, "pages_meta.img": {Bytes: 3}},
-	})
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(good)
-	f.Add([]byte(`{"engine":"gvisor","format":1,"files":{"../../etc/passwd":{"bytes":1}}}`))
-	f.Fuzz(func(t *testing.T, raw []byte) {
-		m, err := parseManifest(raw)
-		if err != nil {
-			return
-		}
-		for name := range m.Files {
-			if filepath.Base(name) != name {
-				t.Errorf("the manifest contains the path %q", name)
-			}
-		}
-	})
-}
-
-func TestAllStopped(t *testing.T) {
-	const (
-		stopped = "goroutine 1 [sync.Cond.Wait, 2 minutes]:\nx/kernel.(*Task).doStop(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
-		running = "goroutine 2 [chan receive]:\nx/kernel.(*Task).block(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
-		woken   = "goroutine 2 [runnable]:\nsync.runtime_notifyListWait(0x1)\nx/kernel.(*Task).doStop(0x1)\nx/kernel.(*Task).run(0x1, 0x2)\n"
-		other   = "goroutine 3 [running]:\nmain.main()\n"
-	)
-	for _, tt := range []struct {
-		stacks string
-		want   bool
-	}{
-		{stopped, true},
-		{running, false},
-		{woken, false},
-		{other, false},
-		{other + "\n" + stopped, true},
-		{stopped + "\n" + running, false},
-		{stopped + "\n" + woken, false},
-		{"", false},
-	} {
-		if got := allStopped([]byte(tt.stacks)); got != tt.want {
-			t.Errorf("got %t, want %t: %s", got, tt.want, fmt.Sprintf("%.200q", tt.stacks))
-		}
-	}
 }

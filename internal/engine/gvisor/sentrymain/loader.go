@@ -1,4 +1,4 @@
-package gvisor
+package sentrymain
 
 import (
 	"gvisor.dev/gvisor/pkg/control/server"
@@ -26,4 +26,13 @@ func managerOf(l *runscboot.Loader) mapped.Checkpointer {
 // restoredMemory returns the memory file that a restore in flight has created.
 func restoredMemory(l *runscboot.Loader) *pgalloc.MemoryFile {
 	return *private.RestorerMemory.Of(private.ManagerRestorer.Get(managerOf(l)))
+}
+
+// Pauses is exported because gVisor's control server serves it.
+type Pauses struct{ kernel *kernel.Kernel }
+
+// IsPaused reports whether the kernel is paused. Tasks that the memory watch has stopped do not count.
+func (p *Pauses) IsPaused(_ *struct{}, paused *bool) error {
+	*paused = p.kernel.IsPaused()
+	return nil
 }

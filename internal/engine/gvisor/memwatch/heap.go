@@ -1,4 +1,4 @@
-package gvisor
+package memwatch
 
 import (
 	"runtime/debug"
@@ -11,8 +11,10 @@ import (
 )
 
 const (
-	// callReleaseMemory names Heap.Release on a sentry's control socket.
-	callReleaseMemory = "Heap.Release"
+	// BaseHeap is the heap of a sentry with next to no state, in bytes.
+	BaseHeap = 16 << 20
+	// CallRelease names Heap.Release on a sentry's control socket.
+	CallRelease = "Heap.Release"
 
 	// A guest can trigger a collection only if the heap has grown by collectGrowth or collectInterval has passed since the last one.
 	collectGrowth   = 8 << 20
@@ -57,10 +59,10 @@ func heapObjects() int64 {
 	return int64(s[0].Value.Uint64()) //nolint:gosec // no host has 2^63 bytes
 }
 
-// avoidHugeHeap turns off transparent huge pages for the sentry. A partly freed huge page stays charged to the cgroup, so the
+// AvoidHugeHeap turns off transparent huge pages for the sentry. A partly freed huge page stays charged to the cgroup, so the
 // garbage of a save would count against the guest. The setting would also affect the guest's memory, so it is left alone on
 // hosts that give huge pages to shared memory.
-func avoidHugeHeap() {
+func AvoidHugeHeap() {
 	if shmem, err := hostmm.ReadTransparentHugepageEnum("shmem_enabled"); err == nil && (shmem == "never" || shmem == "deny") {
 		_ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0) // supported since Linux 3.15
 	}

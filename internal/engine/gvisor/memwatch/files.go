@@ -1,4 +1,4 @@
-package gvisor
+package memwatch
 
 import (
 	"fmt"
@@ -30,28 +30,23 @@ const (
 	metadataPart = 4
 )
 
-// maxFiles returns the inode limit of a guest's disk, for a memory limit in bytes.
-func maxFiles(memory int64) int64 { return max(memory>>20, 1) * filesPerMiB }
+// MaxFiles returns the inode limit of a guest's disk, for a memory limit in bytes.
+func MaxFiles(memory int64) int64 { return max(memory>>20, 1) * filesPerMiB }
 
-// fileAllowance returns how many bytes of the sentry's heap do not count against such a guest.
-func fileAllowance(memory int64) int64 { return maxFiles(memory) * bytesPerFile }
-
-// groupLimit returns the memory limit of such a guest's cgroup.
-func (e *Engine) groupLimit(memory int64) int64 {
-	return memory + e.cfg.SentryBytes + fileAllowance(memory)
-}
+// FileAllowance returns how many bytes of the sentry's heap do not count against such a guest.
+func FileAllowance(memory int64) int64 { return MaxFiles(memory) * bytesPerFile }
 
 // prepareDisk numbers the inodes of the guest's disk, and limits them. gVisor has no option for a limit, and checkpoints of earlier
 // versions have none. A disk that is already above the limit keeps its files.
 //
 // Preconditions: no task is in a system call.
-func (w *memoryWatch) prepareDisk(t *kernel.Task) {
+func (w *Watch) prepareDisk(t *kernel.Task) {
 	for _, fs := range t.Kernel().VFS().GetFilesystems() {
 		if upper, ok := diskOf(fs); ok {
-			if err := w.disk.Begin(t, fs); err != nil {
+			if err := w.Disk.Begin(t, fs); err != nil {
 				fmt.Fprintln(os.Stderr, "sentry: number the files:", err) // they retain gVisor's numbers
 			}
-			if err := limitInodes(t, upper, uint64(maxFiles(w.limit))); err != nil { //nolint:gosec // positive
+			if err := limitInodes(t, upper, uint64(MaxFiles(w.limit))); err != nil { //nolint:gosec // positive
 				fmt.Fprintln(os.Stderr, "sentry: limit the number of files:", err) // rejectMetadata still applies
 			}
 		}
@@ -72,7 +67,7 @@ func diskOf(fs *vfs.Filesystem) (vfs.VirtualDentry, bool) {
 	return opts.UpperRoot, file != nil && file.ResourceID().Ok()
 }
 
-func isDisk(fs *vfs.Filesystem) bool {
+func IsDisk(fs *vfs.Filesystem) bool {
 	_, ok := diskOf(fs)
 	return ok
 }
@@ -95,9 +90,9 @@ func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
 	return nil
 }
 
-// guardMetadata wraps the system calls that add metadata. Hard links, extended attributes, long names and the guest's own tmpfs
+// GuardMetadata wraps the system calls that add metadata. Hard links, extended attributes, long names and the guest's own tmpfs
 // mounts use the heap without counting toward the inode limit.
-func (w *memoryWatch) guardMetadata() {
+func (w *Watch) GuardMetadata() {
 	compat.WrapNamed(w.rejectMetadata, "link", "linkat", "symlink", "symlinkat", "mkdir", "mkdirat", "mknod", "mknodat",
 		"rename", "renameat", "renameat2", "creat", "setxattr", "lsetxattr", "fsetxattr")
 	compat.WrapNamed(w.rejectCreation(1), "open", "mq_open")
@@ -105,7 +100,7 @@ func (w *memoryWatch) guardMetadata() {
 }
 
 // rejectMetadata fails a call with ENOSPC when the allowance is used up.
-func (w *memoryWatch) rejectMetadata(call kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) rejectMetadata(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		if w.metadataFull() {
 			return 0, nil, linuxerr.ENOSPC
@@ -115,7 +110,7 @@ func (w *memoryWatch) rejectMetadata(call kernel.SyscallFn) kernel.SyscallFn {
 }
 
 // rejectCreation does the same for an open that would create a file. The argument at the given index holds the flags.
-func (w *memoryWatch) rejectCreation(flags int) func(kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) rejectCreation(flags int) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 			if args[flags].Value&linux.O_CREAT == 0 || !w.metadataFull() {
@@ -135,13 +130,13 @@ func (w *memoryWatch) rejectCreation(flags int) func(kernel.SyscallFn) kernel.Sy
 }
 
 // metadataFull reports whether the sentry's live heap has used up the allowance.
-func (w *memoryWatch) metadataFull() bool {
+func (w *Watch) metadataFull() bool {
 	const overheadPart = 16 // of the allowance, for what the Go runtime needs beside the objects
-	allowance := fileAllowance(w.limit)
+	allowance := FileAllowance(w.limit)
 	limit := allowance - allowance/overheadPart + w.group.spare(w.limit)/metadataPart
 	if heapObjects() < limit {
 		return false
 	}
-	w.heap.release(false)
+	w.Heap.release(false)
 	return heapObjects() >= limit
 }

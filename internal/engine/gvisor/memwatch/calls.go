@@ -1,8 +1,9 @@
-package gvisor
+package memwatch
 
 import (
 	"math"
 
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 	"gvisor.dev/gvisor/pkg/hostarch"
@@ -17,6 +18,7 @@ import (
 	"gvisor.dev/gvisor/pkg/usermem"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 // The memory watch can stop or kill a task only between system calls, and some calls commit gigabytes before they return. This
@@ -33,7 +35,7 @@ const (
 )
 
 // guardLargeCalls wraps the system calls that can commit any amount of memory.
-func (w *memoryWatch) guardLargeCalls() {
+func (w *Watch) guardLargeCalls() {
 	for name, shape := range map[string]callShape{
 		"read": {}, "pread64": {positioned: true},
 		"readv": {vectored: true}, "preadv": {vectored: true, positioned: true}, "preadv2": {vectored: true, positioned: true},
@@ -61,7 +63,7 @@ func (w *memoryWatch) guardLargeCalls() {
 type preparer func(*kernel.Task, arch.SyscallArguments) (growth int64, err error)
 
 // guarded runs prepare before a call. The call fails with ENOMEM if it would grow by more than the guest has left.
-func (w *memoryWatch) guarded(prepare preparer) func(kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) guarded(prepare preparer) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 			grows, err := prepare(t, args)
@@ -80,7 +82,7 @@ func (w *memoryWatch) guarded(prepare preparer) func(kernel.SyscallFn) kernel.Sy
 }
 
 // commit faults buffers in step by step. When memory runs out it restarts the system call, so that the watch can act.
-func (w *memoryWatch) commit(t *kernel.Task, m *mm.MemoryManager, buffers hostarch.AddrRangeSeq, writable bool) error {
+func (w *Watch) commit(t *kernel.Task, m *mm.MemoryManager, buffers hostarch.AddrRangeSeq, writable bool) error {
 	for buffers.NumBytes() > 0 {
 		if t.Killed() || w.available(t.Kernel()) < 0 && !w.gaveUp.Load() {
 			_, _ = t.BlockWithTimeout(nil, true, minPause) // a timeout and an interruption both lead to the restart
@@ -147,7 +149,7 @@ func buffersOf(t *kernel.Task, addr hostarch.Addr, count uint64, vectored bool) 
 	return none
 }
 
-func (w *memoryWatch) prepareFileCall(t *kernel.Task, shape callShape, args arch.SyscallArguments) (int64, error) {
+func (w *Watch) prepareFileCall(t *kernel.Task, shape callShape, args arch.SyscallArguments) (int64, error) {
 	x := fileTransfer{fd: args[0].Int(), offset: filePosition, write: shape.write}
 	if x.buffers = buffersOf(t, args[1].Pointer(), args[2].Uint64(), shape.vectored); x.buffers.NumBytes() <= largeCall {
 		return 0, nil
@@ -159,7 +161,7 @@ func (w *memoryWatch) prepareFileCall(t *kernel.Task, shape callShape, args arch
 }
 
 // prepareTransfer commits as much of the buffers as the transfer will use.
-func (w *memoryWatch) prepareTransfer(t *kernel.Task, x fileTransfer) (int64, error) {
+func (w *Watch) prepareTransfer(t *kernel.Task, x fileTransfer) (int64, error) {
 	file := t.GetFile(x.fd)
 	if file == nil {
 		return 0, nil
@@ -202,7 +204,7 @@ func fileGrowth(t *kernel.Task, file *vfs.FileDescription, offset, length int64)
 	if tmpfs.MemoryFileOf(file.Mount().Filesystem()) != t.Kernel().MemoryFile() {
 		return 0
 	}
-	if stat, ok := statOf(t, file); ok && stat.Blocks*blockSize >= stat.Size { // without holes, only the part past the end is new
+	if stat, ok := statOf(t, file); ok && stat.Blocks*unix.S_BLKSIZE >= stat.Size { // without holes, only the part past the end is new
 		length -= max(int64(stat.Size)-offset, 0) //nolint:gosec // sizes of files are signed
 	}
 	if fs, err := file.StatFS(t); err == nil && fs.BlocksFree < math.MaxInt32 {
@@ -232,7 +234,7 @@ func prepareMincore(_ *kernel.Task, args arch.SyscallArguments) (int64, error) {
 // a number above the process's limit.
 func prepareDescriptor(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
 	const numbersPerByte = 4 // the table is copied when it grows
-	if fd := uint64(args[1].Uint()); fd > maxOpenFiles && fd < t.ThreadGroup().Limits().Get(limits.NumberOfFiles).Cur {
+	if fd := uint64(args[1].Uint()); fd > sentryproto.MaxOpenFiles && fd < t.ThreadGroup().Limits().Get(limits.NumberOfFiles).Cur {
 		return int64(fd / numbersPerByte), nil //nolint:gosec // from 32 bits
 	}
 	return 0, nil
@@ -245,7 +247,7 @@ func prepareFcntl(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
 	return prepareDescriptor(t, arch.SyscallArguments{1: args[2]})
 }
 
-func (w *memoryWatch) prepareRandom(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
+func (w *Watch) prepareRandom(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
 	if args[1].Uint64() <= largeCall {
 		return 0, nil
 	}
@@ -253,7 +255,7 @@ func (w *memoryWatch) prepareRandom(t *kernel.Task, args arch.SyscallArguments) 
 }
 
 // prepareAsync prepares the requests of an io_submit, which continue after the call has returned. It skips the first largeCall bytes.
-func (w *memoryWatch) prepareAsync(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
+func (w *Watch) prepareAsync(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
 	const pointerBytes = 8
 	var total, grows int64
 	for i := range min(args[1].Uint64(), math.MaxUint16) {
@@ -289,7 +291,7 @@ func asyncRequest(t *kernel.Task, addr hostarch.Addr) (fileTransfer, bool) {
 }
 
 // prepareRemote commits both sides of a process_vm_readv, or with write of a process_vm_writev.
-func (w *memoryWatch) prepareRemote(write bool) preparer {
+func (w *Watch) prepareRemote(write bool) preparer {
 	return func(t *kernel.Task, args arch.SyscallArguments) (int64, error) {
 		local, remote := buffersOf(t, args[1].Pointer(), args[2].Uint64(), true), buffersOf(t, args[3].Pointer(), args[4].Uint64(), true)
 		length := min(local.NumBytes(), remote.NumBytes())

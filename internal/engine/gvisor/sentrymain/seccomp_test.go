@@ -1,4 +1,4 @@
-package gvisor
+package sentrymain
 
 import (
 	"os"
@@ -16,18 +16,18 @@ import (
 	"gvisor.dev/gvisor/runsc/config"
 )
 
-const regenerate = "; run: go generate ./internal/engine/gvisor"
+const regenerate = "; run: go generate ./internal/engine/gvisor/sentrymain"
 
 func TestFilterVersion(t *testing.T) {
-	if filterVersion == "" {
+	if FilterVersion == "" {
 		t.Skip("no filter for this architecture")
 	}
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Version}}", modulePath).Output()
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "gvisor.dev/gvisor").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.TrimSpace(string(out)); got != filterVersion {
-		t.Errorf("the filter is that of gVisor %s, but %s is in use%s", filterVersion, got, regenerate)
+	if got := strings.TrimSpace(string(out)); got != FilterVersion {
+		t.Errorf("the filter is that of gVisor %s, but %s is in use%s", FilterVersion, got, regenerate)
 	}
 }
 
@@ -41,9 +41,8 @@ func TestFilterIsExact(t *testing.T) {
 		compareFilters(t)
 		return
 	}
-	needHost(t)
-	cmd := exec.CommandContext(testContext(t), "/proc/self/exe", "-test.run=^TestFilterIsExact$")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^TestFilterIsExact$")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWUSER, Pdeathsig: syscall.SIGKILL}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}

@@ -1,4 +1,4 @@
-package gvisor
+package fileserver
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ func TestPipeReaderOutOfOrder(t *testing.T) {
 	const part, parts = 5000, 40
 	want := make([]byte, part*parts)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(want)
-	r, w, err := newPipe()
+	r, w, err := NewPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,8 +50,8 @@ func TestPipeReaderOutOfOrder(t *testing.T) {
 
 // TestReleased checks that only the run marker releases a guest, and EOF from a dead writer does not.
 func TestReleased(t *testing.T) {
-	for text, want := range map[string]bool{"": false, "page": false, "page" + runMarker: true, "page" + runMarker + "x": false, "pag" + runMarker: false} {
-		r, w, err := newPipe()
+	for text, want := range map[string]bool{"": false, "page": false, "page" + RunMarker: true, "page" + RunMarker + "x": false, "pag" + RunMarker: false} {
+		r, w, err := NewPipe()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestReleased(t *testing.T) {
 
 // TestPipeWaitsForFiles writes to a pipe before the other file is complete, with gVisor's own client.
 func TestPipeWaitsForFiles(t *testing.T) {
-	r, w, err := newPipe()
+	r, w, err := NewPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func TestPipeWaitsForFiles(t *testing.T) {
 
 // TestPipeReaderFailsWriter checks that a full disk does not leave the writer of a pipe blocked.
 func TestPipeReaderFailsWriter(t *testing.T) {
-	r, w, err := newPipe()
+	r, w, err := NewPipe()
 	full, openErr := os.OpenFile("/dev/full", os.O_RDWR, 0)
 	if err := errors.Join(err, openErr); err != nil {
 		t.Fatal(err)
@@ -138,7 +138,7 @@ func TestPipeReaderFailsWriter(t *testing.T) {
 		t.Fatalf("read: %v", err)
 	}
 	for err == nil { // a process that another test is starting may briefly have the pipe open
-		_, err = w.Write(make([]byte, pipeBytes))
+		_, err = w.Write(make([]byte, PipeBytes))
 	}
 	if !errors.Is(err, unix.EPIPE) || in.released() {
 		t.Errorf("write: %v; want EPIPE, and a guest that is not released", err)

@@ -1,4 +1,7 @@
-package gvisor
+// Package fileserver moves the files of one checkpoint between a sentry and the host, in a confined process. It uses reflinks where it can.
+//
+// servedFile.mu and pipeGate.mu guard the fields below them. No other lock is taken under them.
+package fileserver
 
 import (
 	"encoding/json"
@@ -75,8 +78,8 @@ func (s *fileServer) serve() error {
 		return fmt.Errorf("create packet windows: %w", err)
 	}
 	defer s.windows.Destroy()
-	s.spill = s.files[spillFile]
-	delete(s.files, spillFile)
+	s.spill = s.files[SpillFile]
+	delete(s.files, SpillFile)
 	s.gone, s.out.whole = make(chan struct{}), make(chan struct{})
 	for _, f := range s.files {
 		if !isPipe(f) {

@@ -1,4 +1,4 @@
-package gvisor
+package fileserver
 
 import (
 	"bytes"
@@ -23,7 +23,6 @@ const (
 	windowBytes = writeHeader + maxTransfers*(readTransfer+maxRanges*rangeBytes)
 
 	endOfFile   = -1 // in place of an errno
-	cloneAlign  = 4096
 	maxFileSize = 1 << 50
 )
 
@@ -191,7 +190,7 @@ func (f *servedFile) move(c *clientFile, s span, offset int64) (int, error) {
 	if f.file == nil {
 		return int(length), nil //nolint:gosec // at most maxTransfer
 	}
-	if c.clone && (s.start|s.end|uint64(offset))%cloneAlign == 0 { //nolint:gosec // not negative
+	if c.clone && (s.start|s.end|uint64(offset))%CloneAlign == 0 { //nolint:gosec // not negative
 		err := f.share(c, s, offset)
 		if err == nil {
 			f.server.shared.Add(int64(length)) //nolint:gosec // at most maxTransfer
@@ -255,3 +254,6 @@ func (f *servedFile) copy(part []byte, offset int64) (int, error) {
 	}
 	return done, nil
 }
+
+// CloneAlign is the alignment that a reflink needs, in bytes.
+const CloneAlign = 4096

@@ -1,6 +1,7 @@
-package gvisor
+package memwatch
 
 import (
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/hostarch"
@@ -90,7 +91,7 @@ func memfdBytes(ctx context.Context, k *kernel.Kernel, file *vfs.FileDescription
 		return 0
 	}
 	stat, _ := file.Stat(ctx, vfs.StatOptions{Mask: linux.STATX_BLOCKS}) // empty on error
-	return int64(stat.Blocks) * blockSize                                //nolint:gosec // no host has 2^63 bytes
+	return int64(stat.Blocks) * unix.S_BLKSIZE                           //nolint:gosec // no host has 2^63 bytes
 }
 
 func fileCost(file *vfs.FileDescription) int64 {

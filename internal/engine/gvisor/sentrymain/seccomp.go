@@ -1,4 +1,4 @@
-package gvisor
+package sentrymain
 
 import (
 	"gvisor.dev/gvisor/runsc/boot/filter"

@@ -1,4 +1,4 @@
-package gvisor
+package fileserver
 
 import (
 	"bytes"

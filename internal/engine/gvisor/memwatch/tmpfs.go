@@ -1,4 +1,4 @@
-package gvisor
+package memwatch
 
 import (
 	"cmp"
@@ -47,7 +47,7 @@ type tmpfsMount struct {
 
 // guardTmpfs wraps the system calls that let a file grow, so that the sizes are current even if the watch is late. The watch adjusts them
 // while tasks write to mappings.
-func (w *memoryWatch) guardTmpfs() {
+func (w *Watch) guardTmpfs() {
 	compat.WrapNamed(w.resizeTmpfsFor(0, false), "write", "pwrite64", "writev", "pwritev", "pwritev2")
 	compat.WrapNamed(w.resizeTmpfsFor(0, true), "sendfile", "fallocate")
 	compat.WrapNamed(w.resizeTmpfsFor(2, true), "splice", "copy_file_range")
@@ -58,7 +58,7 @@ func (w *memoryWatch) guardTmpfs() {
 
 // resizeTmpfsFor resizes the mounts before a call, if the argument at index fd names a file in one, or fd is negative. Frequent calls pass
 // always as false, and then resize only while the mounts are crowded.
-func (w *memoryWatch) resizeTmpfsFor(fd int, always bool) func(kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) resizeTmpfsFor(fd int, always bool) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 			if (always || w.tmpfs.crowded.Load()) && (fd < 0 || inTmpfsMount(t, args[fd].Int())) {
@@ -70,7 +70,7 @@ func (w *memoryWatch) resizeTmpfsFor(fd int, always bool) func(kernel.SyscallFn)
 }
 
 // resizeTmpfsAfter includes the mount that a call creates.
-func (w *memoryWatch) resizeTmpfsAfter(call kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) resizeTmpfsAfter(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		defer w.tmpfs.discover(t, w.limit)
 		return call(t, n, args)

@@ -1,17 +1,14 @@
-package gvisor
+package sentrymain
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/google/subcommands"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/cpuid"
@@ -25,114 +22,107 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/platform"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/cmd/sandboxsetup"
-	"gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd"
-	"gvisor.dev/gvisor/runsc/config"
-	"gvisor.dev/gvisor/runsc/flag"
+	_ "gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd" // defines private.SetUpChroot
 	"gvisor.dev/gvisor/runsc/specutils"
 	"gvisor.dev/gvisor/runsc/starttime"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
 
-// bootCommand replaces gVisor's boot command, which creates the guest kernel and runs the guest.
+// booter creates the guest kernel and runs the guest.
 //
-// It drops privileges in place. gVisor re-executes itself for that and starts a helper to unmount /proc, and each would take a third of the
-// start time. It can also wait for an assignment, see prestart.go.
-type bootCommand struct {
-	sentrycmd.Boot     // provides the name and the flags
-	assignSock     int // socket for the assignment; -1 unless prestarted
-	cmdline        cmdline
-	garbage        tuning.Collector
-	first          *tuning.FirstProcess
-	directories    *dircache.Directories
+// It drops privileges in place. gVisor's boot command re-executes itself for that and starts a helper to unmount /proc, and each would take
+// a third of the start time. A booter can also wait for an assignment.
+type booter struct {
+	sentryArgs
+	size        sentryproto.Boot
+	cmdline     cmdline
+	garbage     tuning.Collector
+	watch       *memwatch.Watch
+	first       *tuning.FirstProcess
+	directories *dircache.Directories
 }
+
+// responseWait lets the daemon receive an error before the process exits.
+const responseWait = 2 * time.Second
 
 // exitFailed is the exit code of a sentry that has failed itself. gVisor uses the same code.
 const exitFailed = 128
 
-// Execute implements subcommands.Command.
-func (b *bootCommand) Execute(_ context.Context, f *flag.FlagSet, args ...any) subcommands.ExitStatus {
-	conf := args[0].(*config.Config)                                   //nolint:errcheck // as gVisor passes it to its commands
-	if err := b.run(conf, f, args[1].(*unix.WaitStatus)); err != nil { //nolint:errcheck // as above
-		fmt.Fprintln(os.Stderr, "sentry:", err)
-		return exitFailed
-	}
-	return subcommands.ExitSuccess
-}
-
-func (b *bootCommand) run(conf *config.Config, f *flag.FlagSet, exit *unix.WaitStatus) error {
+func (b *booter) run() (unix.WaitStatus, error) {
 	if size := os.Getpagesize(); size != hostarch.PageSize {
-		return fmt.Errorf("the host's kernel has %d KiB pages: boot one with %d KiB pages", size>>10, hostarch.PageSize>>10)
+		return 0, fmt.Errorf("the host's kernel has %d KiB pages: boot one with %d KiB pages", size>>10, hostarch.PageSize>>10)
 	}
-	debug.SetTraceback(conf.Traceback)
 	cpuid.Initialize()
 	ring0.InitDefault()
-	args, err := bootArgs(conf, f)
+	args, err := b.loaderArgs()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if err := private.SetUpChroot(args.Spec, conf, args.StartupTimer); err != nil {
-		return fmt.Errorf("set up chroot: %w", err)
+	debug.SetTraceback(args.Conf.Traceback)
+	if err := private.SetUpChroot(args.Spec, args.Conf, args.StartupTimer); err != nil {
+		return 0, fmt.Errorf("set up chroot: %w", err)
 	}
 	if err := sandboxsetup.ApplyCapsAllThreads(&specs.LinuxCapabilities{}, args.StartupTimer); err != nil {
-		return fmt.Errorf("drop capabilities: %w", err)
+		return 0, fmt.Errorf("drop capabilities: %w", err)
 	}
 	l, err := runscboot.New(*args)
 	if err != nil {
-		return fmt.Errorf("create the guest kernel: %w", err)
+		return 0, fmt.Errorf("create the guest kernel: %w", err)
 	}
 	defer l.Destroy()
 	if err := metric.Initialize(); err != nil {
-		return fmt.Errorf("register metrics: %w", err)
+		return 0, fmt.Errorf("register metrics: %w", err)
 	}
 	if err := checkNoOpenDirs(); err != nil {
-		return err
+		return 0, err
 	}
 	l.PreSeccompCallback = assertNoProc
 	restore := &mapped.Restore{}
 	controlServer(l).Register(restore)
 	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, restoredMemory(l)) })
-	if err := b.awaitStart(l, args, number(f, "start-sync-fd")); err != nil {
-		return err
+	if err := b.awaitStart(l, args); err != nil {
+		return 0, err
 	}
 	if err := b.prepareGuest(l, args.Spec, restore); err != nil {
 		*private.ManagerStartResult.Of(managerOf(l)) <- err
-		time.Sleep(endWait) //nolint:forbidigo // lets the daemon receive the response before the process exits
-		return err
+		time.Sleep(responseWait) //nolint:forbidigo // there is no event for that
+		return 0, err
 	}
 	if err := l.Run(); err != nil {
-		return fmt.Errorf("run the guest: %w", err)
+		return 0, fmt.Errorf("run the guest: %w", err)
 	}
-	*exit = unix.WaitStatus(l.WaitExit())
-	return nil
+	return unix.WaitStatus(l.WaitExit()), nil
 }
 
 // prepareGuest completes a kernel that is created or loaded, before any task runs.
-func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *mapped.Restore) error {
+func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *mapped.Restore) error {
 	memory, err := mapped.Begin(kernelOf(l), managerOf(l), restore)
 	if err != nil {
 		return err
 	}
 	controlServer(l).Register(memory)
-	watching.disk.Booting = kernelOf(l).GlobalInit() == nil
+	b.watch.Disk.Booting = kernelOf(l).GlobalInit() == nil
 	compat.Restored(kernelOf(l))
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)
 	b.directories.Kernel = kernelOf(l)
 	controlServer(l).Register(b.directories)
-	controlServer(l).Register(&watching.heap)
+	controlServer(l).Register(&b.watch.Heap)
 	controlServer(l).Register(&Pauses{kernelOf(l)})
 	controlServer(l).Register(mounts.NewGuest(func() *kernel.Kernel { return kernelOf(l) }, *private.LoaderContainerName.Of(l)))
 	shared := map[string]bool{}
 	for _, hint := range (*private.LoaderMountHints.Of(l)).Mounts {
-		shared[hint.Mount.Source] = hint.Share.String() == sharedMount
+		shared[hint.Mount.Source] = hint.Share.String() == sentryproto.SharedMount
 	}
-	if spec.Annotations[loadOnlyAnnotation] != "" {
+	if spec.Annotations[sentryproto.LoadOnlyAnnotation] != "" {
 		kernelOf(l).Pause() // never undone
 		return nil
 	}
@@ -140,8 +130,8 @@ func (b *bootCommand) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restor
 }
 
 // awaitStart reports that the sentry is ready and waits for the start signal. A prestarted sentry receives its assignment in between.
-func (b *bootCommand) awaitStart(l *runscboot.Loader, args *runscboot.Args, ready int) error {
-	parked := b.assignSock >= 0
+func (b *booter) awaitStart(l *runscboot.Loader, args *runscboot.Args) error {
+	sock, parked := b.Numbered[sentryproto.AssignmentFile]
 	if parked {
 		if err := tuning.Ahead(kernelOf(l).Platform); err != nil {
 			return err
@@ -150,21 +140,22 @@ func (b *bootCommand) awaitStart(l *runscboot.Loader, args *runscboot.Args, read
 			return err
 		}
 	}
-	if err := signalReady(ready); err != nil {
+	if err := signalReady(b.Ready); err != nil {
 		return err
 	}
 	if parked {
 		p := placeholder{spec: args.Spec, image: args.GoferFDs[0], disk: args.GoferFilestoreFDs[0]}
-		o, err := p.await(b.assignSock, l)
+		o, err := p.await(sock, l)
 		if err != nil {
 			return err
 		}
+		b.watch.Resize(o.MemoryBytes, o.GroupBytes)
 		b.garbage.PutOff() // the first delay may have expired
 		b.cmdline.rename(args.ID, o.ID)
 		if o.FewPages {
 			defer tuning.HoldProcessors()()
 		}
-		if err := confirm(b.assignSock); err != nil {
+		if err := confirm(sock); err != nil {
 			return err
 		}
 	}
@@ -172,29 +163,28 @@ func (b *bootCommand) awaitStart(l *runscboot.Loader, args *runscboot.Args, read
 	return nil
 }
 
-// bootArgs builds the arguments of gVisor's loader from the flags.
-func bootArgs(conf *config.Config, f *flag.FlagSet) (*runscboot.Args, error) {
-	file := os.NewFile(uintptr(number(f, "spec-fd")), "spec")
-	spec, err := specutils.ReadSpecFromFile(f.Lookup("bundle").Value.String(), file, conf)
+// loaderArgs builds the arguments of gVisor's loader.
+func (b *booter) loaderArgs() (*runscboot.Args, error) {
+	conf, err := sentryproto.ParseConf(b.Flags)
 	if err != nil {
+		return nil, fmt.Errorf("read the configuration: %w", err)
+	}
+	file := os.NewFile(uintptr(b.Spec), "spec") //nolint:gosec // a descriptor
+	spec, err := specutils.ReadSpecFromFile(b.Bundle, file, conf)
+	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("read spec: %w", err)
 	}
-	if err := file.Close(); err != nil {
-		return nil, fmt.Errorf("close spec: %w", err)
-	}
+	memory := uint64(b.size.MemoryBytes) //nolint:gosec // not negative
 	a := &runscboot.Args{
-		ID: f.Arg(0), Spec: spec, Conf: conf, ControllerFD: number(f, "controller-fd"), StdioFDs: descriptors(f, "stdio-fds").GetArray(),
-		GoferFDs: descriptors(f, "io-fds").GetArray(), GoferFilestoreFDs: descriptors(f, "gofer-filestore-fds").GetArray(),
-		GoferMountConfs: f.Lookup("gofer-mount-confs").Value.(*specutils.GoferMountConfFlags).GetArray(), //nolint:errcheck // its type
-		FSRestoreFDs:    descriptors(f, "fs-restore-fds").GetFDs(), FSRestoreCheckpointGofer: f.Lookup("fs-restore-checkpoint-gofer").Value.String() == "true",
-		NumCPU: number(f, "cpu-num"), CPUQuota: -1, TotalMem: uint64(number(f, "total-memory")), TotalHostMem: uint64(number(f, "total-host-memory")), //nolint:gosec // not negative
+		ID: b.ID, Spec: spec, Conf: conf, ControllerFD: b.Controller, StdioFDs: b.Stdio, Device: fd.New(b.Device),
+		GoferFDs: b.MountFiles, GoferFilestoreFDs: []int{b.Disk}, GoferMountConfs: b.Mounts,
+		NumCPU: int(b.size.CPUs), CPUQuota: -1, TotalMem: memory, TotalHostMem: memory, // the second limits the size of a tmpfs
 		NvidiaHostSettings: &nvconf.HostSettings{}, StartupTimer: starttime.Timer("boot"),
-		Device: fd.New(number(f, "device-fd")),
 		// Unused descriptors must be -1, because 0 is valid.
 		PinRingFD: -1, DevGoferFD: -1, ExecFD: -1, PodInitConfigFD: -1, RootfsUpperTarFD: -1,
 	}
-	if len(a.GoferFDs) != len(a.GoferMountConfs) || len(a.GoferFilestoreFDs) != 1 {
-		return nil, fmt.Errorf("got %d files for %d mounts, and %d disks: expected one file per mount and one disk", len(a.GoferFDs), len(a.GoferMountConfs), len(a.GoferFilestoreFDs))
+	if sock, ok := b.Numbered[sentryproto.CheckpointFile]; ok {
+		a.FSRestoreFDs, a.FSRestoreCheckpointGofer = []*fd.FD{fd.New(sock)}, true
 	}
 	// These files are missing on some hosts.
 	product, _ := os.ReadFile("/sys/devices/virtual/dmi/id/product_name")
@@ -202,18 +192,6 @@ func bootArgs(conf *config.Config, f *flag.FlagSet) (*runscboot.Args, error) {
 	a.HostTHP.ShmemEnabled, _ = hostmm.ReadTransparentHugepageEnum("shmem_enabled")
 	a.HostTHP.Defrag, _ = hostmm.ReadTransparentHugepageEnum("defrag")
 	return a, nil
-}
-
-func number(f *flag.FlagSet, name string) int {
-	n, err := strconv.Atoi(f.Lookup(name).Value.String())
-	if err != nil {
-		return -1 // unreachable: the flag is an integer
-	}
-	return n
-}
-
-func descriptors(f *flag.FlagSet, name string) *sandboxsetup.IntFlags {
-	return f.Lookup(name).Value.(*sandboxsetup.IntFlags) //nolint:errcheck // its type
 }
 
 // checkNoOpenDirs returns an error if the process has a directory open, because a guest might escape through it.
@@ -232,7 +210,7 @@ func checkNoOpenDirs() error {
 	return nil
 }
 
-// signalReady signals readiness, which makes runsc.New return in the launcher.
+// signalReady tells the launcher that the kernel exists.
 func signalReady(number int) error {
 	f := os.NewFile(uintptr(number), "start-sync")
 	_, err := f.Write([]byte{0})

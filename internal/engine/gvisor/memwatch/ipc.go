@@ -1,4 +1,4 @@
-package gvisor
+package memwatch
 
 import (
 	"sync"
@@ -14,7 +14,7 @@ import (
 // guardIPC limits the System V objects. They outlive their processes, so no kill frees them. Shared memory counts toward the limit of the
 // tmpfs mounts. Messages and semaphores are in the sentry's heap, and count toward the allowance for files.
 // So do the other objects that outlive a process, or that the choice of a victim does not count.
-func (w *memoryWatch) guardIPC() {
+func (w *Watch) guardIPC() {
 	heapFull := func(arch.SyscallArguments) bool { return w.objectsFull() }
 	compat.WrapNamed(rejectIPCCreation(1, heapFull), "msgget")
 	compat.WrapNamed(rejectIPCCreation(2, heapFull), "semget")
@@ -26,7 +26,7 @@ func (w *memoryWatch) guardIPC() {
 }
 
 // rejectObjects fails a call with ENOSPC when the sentry has no memory for more objects.
-func (w *memoryWatch) rejectObjects(call kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) rejectObjects(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		if w.objectsFull() {
 			return 0, nil, linuxerr.ENOSPC
@@ -36,12 +36,12 @@ func (w *memoryWatch) rejectObjects(call kernel.SyscallFn) kernel.SyscallFn {
 }
 
 // objectsFull is like metadataFull, but also counts what the runtime uses beside its objects, such as the stack of each timer.
-func (w *memoryWatch) objectsFull() bool {
-	return w.metadataFull() || heapRetained() > fileAllowance(w.limit) && w.groupShort(forkPart, false)
+func (w *Watch) objectsFull() bool {
+	return w.metadataFull() || heapRetained() > FileAllowance(w.limit) && w.groupShort(forkPart, false)
 }
 
 // countSegment runs one shmget at a time, and counts its segment before the next.
-func (w *memoryWatch) countSegment(call kernel.SyscallFn) kernel.SyscallFn {
+func (w *Watch) countSegment(call kernel.SyscallFn) kernel.SyscallFn {
 	var mu sync.Mutex
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		mu.Lock()

@@ -1,7 +1,8 @@
-package gvisor
+package fileserver
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"sync"
@@ -12,9 +13,9 @@ import (
 // When a guest is streamed, its pages file is a pipe. On a save, pages are written only after all other files are complete, because the
 // receiver needs those first. On a restore, pages are read as they arrive, directly into the guest's memory.
 
-// spillFile names the spill file among a server's files. It is never served. It stores data that arrives through the pipe before the sentry
+// SpillFile names the spill file among a server's files. It is never served. It stores data that arrives through the pipe before the sentry
 // requests it.
-const spillFile = ".kept"
+const SpillFile = ".kept"
 
 // pipeGate delays writes to a pipe until all other files are complete.
 type pipeGate struct {
@@ -94,13 +95,13 @@ func (p *pipeReader) spillUntil(at int64) error {
 	return err
 }
 
-// runMarker follows the last page in a pipe once the guest may run. If the pipe ends without it, the writer has died.
-const runMarker = "!"
+// RunMarker follows the last page in a pipe once the guest may run. If the pipe ends without it, the writer has died.
+const RunMarker = "!"
 
 // released waits for the end of the pipe, and reports whether the guest may run.
 func (p *pipeReader) released() bool {
-	rest, err := io.ReadAll(io.LimitReader(p.pipe, int64(len(runMarker))+1))
-	return err == nil && string(rest) == runMarker
+	rest, err := io.ReadAll(io.LimitReader(p.pipe, int64(len(RunMarker))+1))
+	return err == nil && string(rest) == RunMarker
 }
 
 // isPipe reports whether f is a pipe. f may be nil.
@@ -110,4 +111,17 @@ func isPipe(f *os.File) bool {
 	}
 	info, err := f.Stat()
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+}
+
+// PipeBytes is the buffer size of a pipe for pages.
+const PipeBytes = 1 << 20
+
+// NewPipe creates a blocking pipe for pages.
+func NewPipe() (r, w *os.File, err error) {
+	var fds [2]int
+	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
+		return nil, nil, fmt.Errorf("create pipe: %w", err)
+	}
+	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, PipeBytes) // a smaller buffer is only slower
+	return os.NewFile(uintptr(fds[0]), "pages"), os.NewFile(uintptr(fds[1]), "pages"), nil
 }

@@ -1,0 +1,74 @@
+// Package sentryproto has the names and messages that the daemon, the launcher and the sentry share.
+//
+// A daemon drives the sentries of other releases too. Add fields and numbers, but change none.
+package sentryproto
+
+import (
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"gvisor.dev/gvisor/runsc/specutils"
+)
+
+const (
+	// SentryName is the sentry's process name.
+	SentryName = "runsc-sandbox"
+	// CallIsPaused is the control call that reports whether the kernel is paused.
+	CallIsPaused = "Pauses.IsPaused"
+	// SharedMount is the value of gVisor's mount hint for a directory that others may change.
+	SharedMount = "shared"
+	// LoadOnlyAnnotation tells a sentry to load its checkpoint and never run the guest.
+	LoadOnlyAnnotation = "dev.cloister.load-only"
+	// MaxOpenFiles is the descriptor limit of the guest's first process.
+	MaxOpenFiles = 1 << 20
+)
+
+// gVisor's platform intercepts a guest's system calls and page faults. The default is systrap. Saved processes depend on their platform:
+// systrap patches their code, and KVM gives them a larger address space.
+const (
+	PlatformSystrap = "systrap"
+	PlatformKVM     = "kvm"
+	KVMDevice       = "/dev/kvm"
+)
+
+// The numbers of the files that a new sentry receives.
+const (
+	BootFile       = 1 << 28            // a Boot as JSON
+	JoinFile       = BootFile + 1       // and the following numbers, one per cgroup hierarchy
+	MemoryFile     = JoinFile + 17      // the cgroup's usage, followed by its statistics and the FIFO for OOM notices
+	AssignmentFile = MemoryFile + 3     // the socket on which a prestarted sentry receives an Assignment
+	CheckpointFile = AssignmentFile + 1 // the socket of the server of a files-only checkpoint
+)
+
+// Boot contains the parameters of a new sentry that its spec cannot express.
+type Boot struct {
+	CPUs        int64 `json:"cpus"`
+	MemoryBytes int64 `json:"memory_bytes"`
+	// GroupBytes is the limit of the guest's cgroup, without the allowance for files.
+	GroupBytes int64 `json:"group_bytes"`
+}
+
+// Assignment gives a guest to a prestarted sentry. The message's files are the image, the guest's disk and one socket per mount.
+type Assignment struct {
+	ID   string      `json:"id"`
+	Spec *specs.Spec `json:"spec"`
+	// Mounts are the root, with the guest's disk limit, followed by the host directories.
+	Mounts []specutils.GoferMountConf `json:"mounts"`
+	// MemoryBytes and GroupBytes are as in Boot.
+	MemoryBytes int64 `json:"memory_bytes"`
+	GroupBytes  int64 `json:"group_bytes"`
+	// FewPages means that the guest is restored from a checkpoint directory with little memory and disk.
+	FewPages bool `json:"few_pages"`
+}
+
+// OneLine returns the first line's printable characters. Text from a guest or a sentry passes through it.
+func OneLine(raw []byte) string {
+	out := make([]rune, 0, len(raw))
+	for _, r := range string(raw) {
+		if r == '\n' {
+			break
+		}
+		if r >= ' ' && r != 0x7f && r != '\uFFFD' {
+			out = append(out, r)
+		}
+	}
+	return string(out)
+}
