@@ -3,6 +3,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := build
 
 export CGO_ENABLED ?= 0
+export GOTOOLCHAIN := $(shell packaging/toolchain)
 # Builds, tests and linters use the same flags, so that each package is compiled once. The linker would strip DWARF anyway.
 COMPILE := -trimpath -gcflags=all=-dwarf=false
 export GOFLAGS := $(filter-out $(COMPILE),$(shell go env GOFLAGS)) $(COMPILE)
@@ -16,8 +17,9 @@ ARCHS   ?= amd64 arm64
 IMAGE   ?= docker.io/library/cloister:$(shell sed -n 's/^appVersion: //p' packaging/chart/Chart.yaml)
 GUEST   := internal/guest/binary/bin/cloister-guest-$(GOARCH)
 SENTRY  := internal/engine/gvisor/sentry/bin/cloister-sentry-$(GOARCH).gz
+FIRST_SENTRY := $(SENTRY:.gz=.first)
 LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMIT)
-SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,GOPROXY,GOFLAGS,HOME,CGO_ENABLED,TEST_SEED")
+SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,GOPROXY,GOFLAGS,GOTOOLCHAIN,HOME,CGO_ENABLED,TEST_SEED")
 RUNNER  := $(SUDO) go run ./test/runner -started $(shell date +%s) $(if $(SLOTS),-slots $(SLOTS))
 NPM_STAMP := node_modules/.package-lock.json
 FUZZTIME ?= 10s
@@ -53,7 +55,7 @@ quick-setup test-setup:
 	@echo "Installing missing packages and building"; $(SUDO) true
 	@$(SUDO) test/script/install-deps $(@:-setup=) & $(MAKE) -s build; built=$$?; wait $$! && exit $$built
 
-build: guest sentry console ## build the static binary bin/cloister for this host or for GOARCH
+build: guest sentry $(FIRST_SENTRY).sha256 console ## build the static binary bin/cloister for this host or for GOARCH
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
 
 # docs/decisions/sentry-tuning.md explains -R.
@@ -66,6 +68,9 @@ sentry: ## build the gVisor sentry, which bin/cloister embeds
 	$(GO) build -ldflags '-s -w' -o $(OUT)/cloister-sentry ./cmd/cloister-sentry
 	@[ $(SENTRY:.gz=.sha256) -nt $(OUT)/cloister-sentry ] || { gzip -6 -n -c $(OUT)/cloister-sentry > $(SENTRY) && \
 		sha256sum < $(OUT)/cloister-sentry > $(SENTRY:.gz=.sha256); }
+
+$(FIRST_SENTRY).sha256: packaging/first-sentry
+	GO_BUILD='$(GO) build' packaging/first-sentry $(FIRST_SENTRY)
 
 console: ## build the web console if its sources have changed; bin/cloister embeds it
 	@web/build
@@ -142,7 +147,7 @@ fuzz: guest ## run every fuzz test for FUZZTIME
 	FUZZTIME=$(FUZZTIME) test/script/fuzz-all
 
 clean: ## delete build outputs
-	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules $(GUEST) $(SENTRY) $(SENTRY:.gz=.sha256)
+	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules $(GUEST) $(SENTRY:.gz=.*)
 
 $(TOOLS)/buf: tools/go.mod
 	cd tools && GOBIN=$(TOOLS) $(GO) install tool && touch $@

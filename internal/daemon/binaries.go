@@ -29,11 +29,16 @@ func (b guestBinaries) sentryPath(ctx context.Context) (string, error) {
 	return selfbuild.Build(ctx, b.dir, selfbuild.Sentry)
 }
 
-// trustedSentries adds this release's sentry to those that the cluster's nodes accept from each other, and returns their digests.
+// trustedSentries adds this release's sentries to those that the cluster's nodes accept from each other, and returns their digests.
 func trustedSentries(ctx context.Context, st *store.Store) ([]string, error) {
 	digest, err := sentry.Digest()
 	if err != nil {
 		return nil, err
+	}
+	if first := sentry.FirstDigest(); first != "" {
+		if _, err := st.TrustSentry(ctx, first); err != nil {
+			return nil, err
+		}
 	}
 	return st.TrustSentry(ctx, digest)
 }

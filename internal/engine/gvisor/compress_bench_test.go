@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
-	"gvisor.dev/gvisor/pkg/sentry/control"
+	"gvisor.dev/gvisor/pkg/sentry/control/controlapi"
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
 	"gvisor.dev/gvisor/pkg/state/statefile"
 	"gvisor.dev/gvisor/pkg/urpc"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -117,7 +117,7 @@ func (c *compressing) flate() error {
 	}
 	defer func() { _ = f.Close() }() // flushed below
 	begin := time.Now()
-	err = c.e.callWith(context.Background(), g, runscboot.ContMgrCheckpoint, &control.SaveOpts{
+	err = c.e.callWith(context.Background(), g, sentryapi.ContMgrCheckpoint, &controlapi.SaveOpts{
 		Metadata: statefile.CompressionLevelFlateBestSpeed.ToMetadata(), AppMFExcludeCommittedZeroPages: true,
 		Resume: true, FilePayload: urpc.FilePayload{Files: []*os.File{f}},
 	}, nil)

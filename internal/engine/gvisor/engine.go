@@ -180,7 +180,6 @@ func newConf(root string) (*config.Config, error) {
 		"--net-raw=true",
 		"--host-settings=ignore",
 		"--restore-spec-validation=ignore",
-		"--sidecar-usage-policy=LEGACY_DEPRECATED_SLOW_EMBEDDED_FALLBACK",
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -57,7 +57,7 @@ func (e *Engine) freeze(ctx context.Context, g *guest) error {
 	if err := e.recordFreezeState(g, stateUnknown); err != nil {
 		return err
 	}
-	if err := e.call(ctx, g, runscboot.ContMgrPause, nil); err != nil {
+	if err := e.call(ctx, g, sentryapi.ContMgrPause, nil); err != nil {
 		return err
 	}
 	return e.recordFreezeState(g, stateFrozen)
@@ -75,7 +75,7 @@ func (e *Engine) thaw(ctx context.Context, g *guest) error {
 	if err := e.recordFreezeState(g, stateUnknown); err != nil {
 		return err
 	}
-	if err := e.call(ctx, g, runscboot.ContMgrResume, nil); err != nil {
+	if err := e.call(ctx, g, sentryapi.ContMgrResume, nil); err != nil {
 		return err
 	}
 	return e.recordFreezeState(g, "")
@@ -115,13 +115,13 @@ func (e *Engine) inferFrozen(ctx context.Context, g *guest) (bool, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), thawTimeout) // a pause without its resume would never be undone
 	defer cancel()
-	for _, method := range []string{runscboot.ContMgrPause, runscboot.ContMgrResume} {
+	for _, method := range []string{sentryapi.ContMgrPause, sentryapi.ContMgrResume} {
 		if err := e.call(ctx, g, method, nil); err != nil {
 			return false, err
 		}
 	}
 	var stacks string
-	err := e.call(ctx, g, runscboot.DebugStacks, &stacks)
+	err := e.call(ctx, g, sentryapi.DebugStacks, &stacks)
 	return allStopped([]byte(stacks)), err
 }
 
@@ -130,7 +130,7 @@ func (e *Engine) inferFrozen(ctx context.Context, g *guest) (bool, error) {
 func (e *Engine) awaitOtherCalls(ctx context.Context, g *guest) error {
 	for {
 		var stacks string
-		if err := e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil || !servesOtherCalls(stacks) {
+		if err := e.call(ctx, g, sentryapi.DebugStacks, &stacks); err != nil || !servesOtherCalls(stacks) {
 			return err
 		}
 		if !retry.Wait(ctx, callPoll) {

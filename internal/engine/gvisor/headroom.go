@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -215,7 +215,7 @@ func (e *Engine) tryLimit(ctx context.Context, g *guest) error {
 	defer cancel()
 	if g.loan.unsure {
 		var stacks string
-		if err := e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil {
+		if err := e.call(ctx, g, sentryapi.DebugStacks, &stacks); err != nil {
 			return err
 		}
 		if servesOtherCalls(stacks) {

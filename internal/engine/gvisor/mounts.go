@@ -14,7 +14,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/urpc"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/specutils"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -34,7 +34,7 @@ func addMounts(oci *specs.Spec, list []engine.Mount) {
 			mount.Options = []string{"ro"}
 		}
 		oci.Mounts = append(oci.Mounts, mount)
-		hint, share := runscboot.MountPrefix+"m"+strconv.Itoa(i)+".", "container"
+		hint, share := sentryapi.MountPrefix+"m"+strconv.Itoa(i)+".", "container"
 		if m.Shared {
 			share = sentryproto.SharedMount
 		}

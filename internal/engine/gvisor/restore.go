@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -49,7 +49,7 @@ func (s *startOp) restore(ctx context.Context) error {
 	if err := s.offerBases(ctx); err != nil {
 		return err
 	}
-	opts := &runscboot.RestoreOpts{UseCheckpointGofer: s.share, HavePagesFile: !s.share, HaveDeviceFile: s.usesKVM()}
+	opts := &sentryapi.RestoreOpts{UseCheckpointGofer: s.share, HavePagesFile: !s.share, HaveDeviceFile: s.usesKVM()}
 	defer func() { closefds.All(opts.Files) }() // the sentry has duplicates
 	if s.share {
 		if err := s.startFileServer(); err != nil {
@@ -72,7 +72,7 @@ func (s *startOp) restore(ctx context.Context) error {
 		}
 		opts.Files = append(opts.Files, device)
 	}
-	return s.call(runscboot.ContMgrRestore, opts)
+	return s.call(sentryapi.ContMgrRestore, opts)
 }
 
 // prepareShare decides whether a file server provides the checkpoint. That pays off if it can reflink blocks into the guest's new disk.

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/sentry/control"
+	"gvisor.dev/gvisor/pkg/sentry/control/controlapi"
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
 	"gvisor.dev/gvisor/pkg/state/statefile"
 	"gvisor.dev/gvisor/pkg/urpc"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -282,10 +282,10 @@ func (s *saveOp) requestSave(ctx context.Context) error {
 func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 	payload := urpc.FilePayload{Files: files}
 	if s.spec.Kind != engine.SaveMemory {
-		args := &runscboot.FSSaveArgs{FilePayload: payload, UseCheckpointGofer: s.served}
-		return s.e.callWith(ctx, s.g, runscboot.ContMgrFSSave, args, nil)
+		args := &sentryapi.FSSaveArgs{FilePayload: payload, UseCheckpointGofer: s.served}
+		return s.e.callWith(ctx, s.g, sentryapi.ContMgrFSSave, args, nil)
 	}
-	opts := &control.SaveOpts{
+	opts := &controlapi.SaveOpts{
 		Metadata:                       statefile.CompressionLevelNone.ToMetadata(),
 		AppMFExcludeCommittedZeroPages: true,
 		HavePagesFile:                  true,
@@ -300,7 +300,7 @@ func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 	if len(s.table.Bases) > 0 {
 		return s.saveOwn(ctx, opts)
 	}
-	return s.e.callWith(ctx, s.g, runscboot.ContMgrCheckpoint, opts, nil)
+	return s.e.callWith(ctx, s.g, sentryapi.ContMgrCheckpoint, opts, nil)
 }
 
 // complete flushes the files and then writes the manifest.

@@ -13,9 +13,9 @@ import (
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
+	"gvisor.dev/gvisor/pkg/sentry/hostmm"
 	"gvisor.dev/gvisor/pkg/urpc"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/config"
 	"gvisor.dev/gvisor/runsc/specutils"
 
@@ -287,7 +287,7 @@ func (s *startOp) scratch() (*os.File, error) {
 	case err != nil:
 		return nil, fmt.Errorf("open scratch file of %s: %w", s.spec.ID, err)
 	}
-	pgalloc.IMAWorkAroundForMemFile(f.Fd())
+	hostmm.IMAWorkAroundForMemFile(f.Fd())
 	if err := unix.Fstat(int(f.Fd()), &s.disk); err != nil {
 		_ = f.Close() // the first error matters
 		return nil, fmt.Errorf("read scratch file of %s: %w", s.spec.ID, err)
@@ -303,7 +303,7 @@ func (s *startOp) spawn(ctx context.Context, files []*os.File, numbered map[int]
 		}
 		numbered[sentryproto.CheckpointFile] = s.files.Sock
 	}
-	req := &sentryproto.StartRequest{ID: string(s.spec.ID), Flags: s.conf.ToFlags(), Spec: s.oci, Bundle: s.bundle, Mounts: s.mountConfs()}
+	req := &sentryproto.StartRequest{ID: string(s.spec.ID), Flags: s.flags(), Spec: s.oci, Bundle: s.bundle, Mounts: s.mountConfs()}
 	parent, done := s.launcher()
 	defer done()
 	err := s.killable(ctx, func() (err error) {
@@ -331,10 +331,10 @@ func (s *startOp) runGuest(ctx context.Context) error {
 		if s.from.Kind == engine.SaveMemory {
 			return s.restore(ctx)
 		}
-		if err := s.call(runscboot.ContMgrRootContainerStart, &s.sandbox.ID); err != nil || s.from.Kind != engine.SaveFiles {
+		if err := s.call(sentryapi.ContMgrRootContainerStart, &s.sandbox.ID); err != nil || s.from.Kind != engine.SaveFiles {
 			return err
 		}
-		return s.call(runscboot.ContMgrWaitFSRestore, &runscboot.WaitFSRestoreArgs{CID: s.sandbox.ID})
+		return s.call(sentryapi.ContMgrWaitFSRestore, &sentryapi.WaitFSRestoreArgs{CID: s.sandbox.ID})
 	})
 	if err = fed(err); err != nil {
 		if text := panicText(s.bundle); text != "" {

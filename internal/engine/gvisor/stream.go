@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
-	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
@@ -299,7 +299,7 @@ func (s *startOp) hold(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		var stacks string
-		if err := s.e.call(ctx, g, runscboot.DebugStacks, &stacks); err != nil {
+		if err := s.e.call(ctx, g, sentryapi.DebugStacks, &stacks); err != nil {
 			return err
 		}
 		if isLoaded(stacks) {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"gvisor.dev/gvisor/pkg/sentry/control"
+	"gvisor.dev/gvisor/pkg/sentry/control/controlapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -57,7 +57,7 @@ func (s *saveOp) keepBases(ctx context.Context) error {
 }
 
 // saveOwn saves a guest without the memory in s.table.
-func (s *saveOp) saveOwn(ctx context.Context, opts *control.SaveOpts) error {
+func (s *saveOp) saveOwn(ctx context.Context, opts *controlapi.SaveOpts) error {
 	var omitted int64
 	err := s.e.callWith(ctx, s.g, mapped.CallSaveOwn, opts, &omitted)
 	if err == nil && omitted != bases.Bytes(s.table.Extents) { // a guest can only lose mapped pages

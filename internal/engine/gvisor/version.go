@@ -8,6 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
 // Sentries finds the sentry binaries of other gVisor versions.
@@ -88,4 +89,12 @@ func (s *startOp) launcher() (st *launcher, done func()) {
 	}
 	st = &launcher{program: s.program, log: s.e.log}
 	return st, st.stop
+}
+
+// flags returns gVisor's configuration for the sentry's version. A launcher rejects flags that its version does not know.
+func (s *startOp) flags() []string {
+	if s.version == types.FirstGVisor {
+		return append(s.conf.ToFlags(), sentryproto.SidecarFlag)
+	}
+	return s.conf.ToFlags()
 }

@@ -8,9 +8,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/tcpip/stack"
+	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/urpc"
-	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/config"
 	_ "gvisor.dev/gvisor/runsc/sandbox" // defines the private functions
 
@@ -33,7 +33,7 @@ func Give(conn *urpc.Client, path string, conf *config.Config, restored bool) er
 		return err
 	}
 	args.IsRestore = restored
-	if err := conn.Call(boot.ContMgrSetNetworkArgs, &args, nil); err != nil {
+	if err := conn.Call(sentryapi.ContMgrSetNetworkArgs, &args, nil); err != nil {
 		return fmt.Errorf("send links to the sentry: %w", err)
 	}
 	return nil
@@ -41,9 +41,9 @@ func Give(conn *urpc.Client, path string, conf *config.Config, restored bool) er
 
 // take removes the addresses from the namespace's links and returns the sentry's network configuration. The caller closes args.Files, also
 // after an error.
-func take(path string, conf *config.Config) (args boot.CreateLinksAndRoutesArgs, err error) {
+func take(path string, conf *config.Config) (args sentryapi.CreateLinksAndRoutesArgs, err error) {
 	if path == "" {
-		return boot.CreateLinksAndRoutesArgs{LoopbackLinks: []boot.LoopbackLink{boot.DefaultLoopbackLink}}, nil
+		return sentryapi.CreateLinksAndRoutesArgs{LoopbackLinks: []sentryapi.LoopbackLink{sentryapi.DefaultLoopbackLink}}, nil
 	}
 	if own, err := isOwn(path); err != nil || own {
 		return args, errors.Join(err, fmt.Errorf("%s is the host's own network namespace", path))
@@ -62,7 +62,7 @@ func take(path string, conf *config.Config) (args boot.CreateLinksAndRoutesArgs,
 	if err != nil {
 		return args, fmt.Errorf("read the namespace's network: %w", err)
 	}
-	args = boot.CreateLinksAndRoutesArgs{PauseExternalNetworking: conf.PauseExternalNetworking, AllowConnectedOnSave: conf.AllowConnectedOnSave}
+	args = sentryapi.CreateLinksAndRoutesArgs{PauseExternalNetworking: conf.PauseExternalNetworking, AllowConnectedOnSave: conf.AllowConnectedOnSave}
 	for _, l := range n.links {
 		switch a := l.Attrs(); {
 		case a.Flags&net.FlagUp == 0:
@@ -90,7 +90,7 @@ func isOwn(path string) (bool, error) {
 }
 
 // open removes a link's addresses, so that the host kernel does not respond for them, and opens its packet sockets.
-func (n *network) open(args *boot.CreateLinksAndRoutesArgs, link netlink.Link, conf *config.Config) error {
+func (n *network) open(args *sentryapi.CreateLinksAndRoutesArgs, link netlink.Link, conf *config.Config) error {
 	a := link.Attrs()
 	for _, addr := range n.addresses[a.Index] {
 		if err := n.nl.AddrDel(link, &addr); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // it may already be gone
@@ -107,7 +107,7 @@ func (n *network) open(args *boot.CreateLinksAndRoutesArgs, link netlink.Link, c
 		l.GSOMaxSize = s.GSOMaxSize
 	}
 	if l.GSOMaxSize == 0 && conf.GVisorGSO { // no host GSO, so the sentry segments packets
-		l.GSOMaxSize, l.GVisorGSOEnabled = stack.GVisorGSOMaxSize, true
+		l.GSOMaxSize, l.GVisorGSOEnabled = tcpip.GVisorGSOMaxSize, true
 	}
 	args.FDBasedLinks = append(args.FDBasedLinks, l)
 	return nil

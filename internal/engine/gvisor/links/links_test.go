@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/config"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
@@ -89,13 +89,13 @@ func text(t *testing.T, v any) string {
 	return string(raw)
 }
 
-func collected(path string, conf *config.Config) (boot.CreateLinksAndRoutesArgs, error) {
+func collected(path string, conf *config.Config) (sentryapi.CreateLinksAndRoutesArgs, error) {
 	leave, err := private.JoinNetwork(path)
 	if err != nil {
-		return boot.CreateLinksAndRoutesArgs{}, err
+		return sentryapi.CreateLinksAndRoutesArgs{}, err
 	}
 	defer leave()
-	return private.CollectLinks(conf, false)
+	return private.CollectLinks(conf, false, false)
 }
 
 // newNamespace creates a sandbox-like network namespace with an unconnected link, and returns its path.

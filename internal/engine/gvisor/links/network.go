@@ -2,9 +2,10 @@ package links
 
 import (
 	"fmt"
+	"net"
 
 	"github.com/vishvananda/netlink"
-	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/config"
 )
 
@@ -13,12 +14,12 @@ type network struct {
 	nl        *netlink.Handle
 	links     []netlink.Link
 	addresses map[int][]netlink.Addr // by link index, like the maps below
-	neighbors map[int][]boot.Neighbor
-	routes    map[int][]boot.Route
+	neighbors map[int][]sentryapi.Neighbor
+	routes    map[int][]sentryapi.Route
 }
 
 func readNetwork(nl *netlink.Handle) (*network, error) {
-	n := &network{nl: nl, addresses: map[int][]netlink.Addr{}, neighbors: map[int][]boot.Neighbor{}, routes: map[int][]boot.Route{}}
+	n := &network{nl: nl, addresses: map[int][]netlink.Addr{}, neighbors: map[int][]sentryapi.Neighbor{}, routes: map[int][]sentryapi.Route{}}
 	var err error
 	if n.links, err = nl.LinkList(); err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
@@ -36,7 +37,7 @@ func readNetwork(nl *netlink.Handle) (*network, error) {
 	}
 	for _, o := range neighbours {
 		if o.State == netlink.NUD_PERMANENT { // the sentry discovers the others itself
-			n.neighbors[o.LinkIndex] = append(n.neighbors[o.LinkIndex], boot.Neighbor{IP: o.IP, HardwareAddr: o.HardwareAddr})
+			n.neighbors[o.LinkIndex] = append(n.neighbors[o.LinkIndex], sentryapi.Neighbor{IP: o.IP, HardwareAddr: o.HardwareAddr})
 		}
 	}
 	routes, err := nl.RouteList(nil, netlink.FAMILY_ALL)
@@ -44,28 +45,28 @@ func readNetwork(nl *netlink.Handle) (*network, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for _, r := range routes {
-		n.routes[r.LinkIndex] = append(n.routes[r.LinkIndex], boot.Route{Destination: *r.Dst, Gateway: r.Gw, MTU: uint32(r.MTU)}) //nolint:gosec // an MTU
+		n.routes[r.LinkIndex] = append(n.routes[r.LinkIndex], sentryapi.Route{Destination: *r.Dst, Gateway: r.Gw, MTU: uint32(r.MTU)}) //nolint:gosec // an MTU
 	}
 	return n, nil
 }
 
 // loopback describes a loopback link, which the sentry creates itself. Its routes are derived from its addresses, because the kernel has
 // them in the local table.
-func (n *network) loopback(a *netlink.LinkAttrs, conf *config.Config) boot.LoopbackLink {
-	l := boot.LoopbackLink{Name: a.Name, Addresses: n.prefixes(a.Index), GVisorGRO: conf.GVisorGRO}
+func (n *network) loopback(a *netlink.LinkAttrs, conf *config.Config) sentryapi.LoopbackLink {
+	l := sentryapi.LoopbackLink{Name: a.Name, Addresses: n.prefixes(a.Index), GVisorGRO: conf.GVisorGRO, Multicast: a.Flags&net.FlagMulticast != 0}
 	for _, addr := range n.addresses[a.Index] {
 		to := *addr.IPNet
 		to.IP = to.IP.Mask(to.Mask)
-		l.Routes = append(l.Routes, boot.Route{Destination: to})
+		l.Routes = append(l.Routes, sentryapi.Route{Destination: to})
 	}
 	l.Routes = append(l.Routes, n.routes[a.Index]...)
 	return l
 }
 
 // describe describes a link whose packets the sentry reads and writes.
-func (n *network) describe(a *netlink.LinkAttrs, conf *config.Config) boot.FDBasedLink {
-	return boot.FDBasedLink{
-		Name: a.Name, MTU: a.MTU, LinkAddress: a.HardwareAddr,
+func (n *network) describe(a *netlink.LinkAttrs, conf *config.Config) sentryapi.FDBasedLink {
+	return sentryapi.FDBasedLink{
+		Name: a.Name, MTU: a.MTU, LinkAddress: a.HardwareAddr, Multicast: a.Flags&net.FlagMulticast != 0,
 		Addresses: n.prefixes(a.Index), Routes: n.routes[a.Index], Neighbors: n.neighbors[a.Index],
 		TXChecksumOffload: conf.TXChecksumOffload, RXChecksumOffload: conf.RXChecksumOffload, GVisorGRO: conf.GVisorGRO,
 		NumChannels: conf.NumNetworkChannels, ProcessorsPerChannel: conf.NetworkProcessorsPerChannel,
@@ -73,10 +74,10 @@ func (n *network) describe(a *netlink.LinkAttrs, conf *config.Config) boot.FDBas
 	}
 }
 
-func (n *network) prefixes(link int) (all []boot.IPWithPrefix) {
+func (n *network) prefixes(link int) (all []sentryapi.IPWithPrefix) {
 	for _, a := range n.addresses[link] {
 		bits, _ := a.Mask.Size()
-		all = append(all, boot.IPWithPrefix{Address: a.IP, PrefixLen: bits})
+		all = append(all, sentryapi.IPWithPrefix{Address: a.IP, PrefixLen: bits})
 	}
 	return all
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"gvisor.dev/gvisor/pkg/hostarch"
+
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
@@ -31,13 +33,34 @@ func (m *Memory) switchTo(next *baseSet, extents, copied []bases.Extent) ([]base
 	}
 	_, toMap := bases.Partition(bases.Union(extents[:n]), copied)
 	_, toCopy := bases.Partition(extents[n:], copied)
-	if err := next.load(toCopy); err != nil {
+	tables, toMap := bases.Partition(toMap, m.trapTables())
+	if err := next.load(append(toCopy, tables...)); err != nil {
 		next.close()
 		return nil, err
 	}
 	m.detach()
 	m.replaceSet(next)
 	return m.attach(toMap), nil
+}
+
+// trapTables returns the pages of systrap's patched system calls, which must not be in a base. A fork copies them into the sentry's memory
+// file, but leaves the child's pma pointing at the parent's file.
+func (m *Memory) trapTables() (pages []bases.Extent) {
+	const maxTableBytes = 64 << 10
+	var spaces []space
+	eachSpace(m.k, func(s space) { spaces = append(spaces, s) })
+	for _, s := range spaces {
+		start, _, err := s.mm.FindVMAByName(hostarch.AddrRange{End: m.k.MaxUserAddress()}, "[usertrap]")
+		if err != nil {
+			continue
+		}
+		for _, p := range s.export() {
+			if at := addrOf(p); p.Value.Private && at >= start && at < start+maxTableBytes {
+				pages = append(pages, bases.Extent{Span: spanOf(p)})
+			}
+		}
+	}
+	return bases.Union(pages)
 }
 
 // replaceSet closes the current bases. Preconditions: detach was called.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"gvisor.dev/gvisor/pkg/sentry/control"
+	"gvisor.dev/gvisor/pkg/sentry/control/controlapi"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	"gvisor.dev/gvisor/pkg/urpc"
@@ -57,7 +57,7 @@ func (r *Restore) Offer(o *Offer, _ *struct{}) (err error) {
 
 // Checkpointer is gVisor's container manager.
 type Checkpointer interface {
-	Checkpoint(opts *control.SaveOpts, _ *struct{}) error
+	Checkpoint(opts *controlapi.SaveOpts, _ *struct{}) error
 }
 
 // Memory is the private memory of the guest's processes. It is safe for concurrent use.
@@ -92,6 +92,7 @@ func Begin(k *kernel.Kernel, c Checkpointer, r *Restore) (*Memory, error) {
 	}
 	owner := r.prefetch.owner(k)
 	used, err := m.switchTo(r.set, r.offer.Extents, r.prefetch.copied)
+	_, r.prefetch.shared = bases.Partition(r.prefetch.shared, m.trapTables())
 	r.prefetch.install(owner, used)
 	accountsOf(m.own).commit(bases.Union(append(used, r.prefetch.copied...)))
 	return m, err
@@ -131,7 +132,7 @@ type Saved struct {
 
 // Save writes gVisor's checkpoint without the private memory. The caller must keep the guest frozen until it has copied that. It is one
 // call, so that the guest can continue if the caller dies.
-func (m *Memory) Save(opts *control.SaveOpts, out *Saved) error {
+func (m *Memory) Save(opts *controlapi.SaveOpts, out *Saved) error {
 	defer m.pause()()
 	shared, private := m.detach() // gVisor cannot save other files than its own
 	defer m.attach(shared)
@@ -168,7 +169,7 @@ func (m *Memory) Keep(names *[]string, t *bases.Table) error {
 }
 
 // SaveOwn writes gVisor's checkpoint without the pages in bases, and returns their size. The caller must keep the guest frozen from Keep on.
-func (m *Memory) SaveOwn(opts *control.SaveOpts, omitted *int64) error {
+func (m *Memory) SaveOwn(opts *controlapi.SaveOpts, omitted *int64) error {
 	defer m.pause()()
 	shared, _ := m.detach()
 	defer m.attach(shared)

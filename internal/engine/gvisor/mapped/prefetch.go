@@ -53,7 +53,7 @@ func Prefetch(r *Restore, on platform.Platform, own *pgalloc.MemoryFile) {
 			}
 		}
 		p.copied, p.shared = copied, shared
-		if host, err := on.NewAddressSpace(); err == nil {
+		if host, err := on.NewAddressSpace(platform.AddressSpaceOptions{}); err == nil {
 			if p.host = host; r.mapRegions(hostarch.AddrRange{Start: on.MinUserAddress(), End: on.MaxUserAddress()}) != nil {
 				host.Release()
 				p.host = nil
@@ -95,7 +95,7 @@ func (p *prefetch) owner(k *kernel.Kernel) (found *space) {
 				missing = missing[1:]
 			}
 		}
-		if len(missing) == 0 {
+		if len(missing) == 0 && !*private.SpaceUnpatched.Of(s.mm) { // p.host patches system calls
 			found = &s
 		}
 	})

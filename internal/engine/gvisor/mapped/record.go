@@ -64,7 +64,7 @@ func (r *recording) start(manager *mm.MemoryManager) error {
 	s := spaceOf(manager)
 	s.Lock()
 	defer s.Unlock()
-	if all := private.ExportPMAs(s.pmas); int64(len(all))+bases.Bytes(writableIn(all))/hostarch.PageSize > maxRecorded {
+	if all := private.ExportPMAs(s.pmas); int64(len(all))+bases.Bytes(writableIn(all))/hostarch.MinPageSize > maxRecorded {
 		return linuxerr.ENOMEM
 	}
 	r.active, r.space, r.split, r.written = true, s, nil, nil
@@ -75,8 +75,8 @@ func (r *recording) start(manager *mm.MemoryManager) error {
 		}
 		r.split = append(r.split, p)
 		setCopyOnWrite(&p.Value)
-		for off := p.Value.Off; off < spanOf(p).End; off += hostarch.PageSize {
-			out = append(out, partOf(p, bases.Span{Start: off, End: off + hostarch.PageSize}))
+		for off := p.Value.Off; off < spanOf(p).End; off += hostarch.MinPageSize {
+			out = append(out, partOf(p, bases.Span{Start: off, End: off + hostarch.MinPageSize}))
 		}
 		return out
 	})
@@ -122,7 +122,7 @@ func (r *recording) workingSet() *bases.WorkingSet {
 // bridgeGaps joins sorted extents that are one page apart. Copying that page is faster than mapping it.
 func bridgeGaps(extents []bases.Extent) []bases.Extent {
 	for i := 1; i < len(extents); i++ {
-		if extents[i].Start-extents[i-1].End == hostarch.PageSize {
+		if extents[i].Start-extents[i-1].End == hostarch.MinPageSize {
 			extents[i].Start = extents[i-1].End
 		}
 	}

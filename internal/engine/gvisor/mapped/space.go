@@ -41,7 +41,7 @@ func (s space) export() []flatPMA {
 
 // unmap removes all host mappings, which page faults then create again. It requires the lock.
 func (s space) unmap() {
-	private.UnmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.PageSize - 1)})
+	private.UnmapSpace(s.mm, hostarch.AddrRange{End: ^hostarch.Addr(hostarch.MinPageSize - 1)})
 }
 
 // rewrite replaces each private pma with those that f appends for it. It requires the lock.

@@ -4,6 +4,7 @@ import (
 	"sort"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
+	"gvisor.dev/gvisor/pkg/errors/linuxerr"
 	"gvisor.dev/gvisor/pkg/hostarch"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
@@ -37,8 +38,14 @@ func separateProtections(call kernel.SyscallFn) kernel.SyscallFn {
 		serial := s.outerLock() // another mprotect would merge by marks that are not true yet
 		serial.Lock()
 		defer serial.Unlock()
-		s.mark(s.mappedPrefix(hostarch.AddrRange{Start: start, End: end}), args[2].Int()&linux.PROT_WRITE == 0)
-		return call(t, n, args)
+		before := s.mark(s.mappedPrefix(hostarch.AddrRange{Start: start, End: end}), args[2].Int()&linux.PROT_WRITE == 0)
+		result, control, err := call(t, n, args)
+		if linuxerr.Equals(linuxerr.EPERM, err) { // the range is sealed, and nothing has changed
+			for _, m := range before {
+				s.mark(m.AddrRange, m.readOnly)
+			}
+		}
+		return result, control, err
 	}
 }
 
@@ -49,20 +56,28 @@ func (s space) mappedPrefix(r hostarch.AddrRange) hostarch.AddrRange {
 		return r
 	}
 	prefix := func(pages int) hostarch.AddrRange {
-		return hostarch.AddrRange{Start: r.Start, End: r.Start + hostarch.Addr(pages)*hostarch.PageSize}
+		return hostarch.AddrRange{Start: r.Start, End: r.Start + hostarch.Addr(pages)*hostarch.MinPageSize}
 	}
-	return prefix(sort.Search(int(r.Length()/hostarch.PageSize), func(i int) bool { return hasGap(prefix(i + 1)) }))
+	return prefix(sort.Search(int(r.Length()/hostarch.MinPageSize), func(i int) bool { return hasGap(prefix(i + 1)) }))
 }
 
-func (s space) mark(r hostarch.AddrRange, readOnly bool) {
+type marked struct {
+	hostarch.AddrRange
+	readOnly bool
+}
+
+// mark calls setReadOnly for a range, and returns the marks that it has replaced.
+func (s space) mark(r hostarch.AddrRange, readOnly bool) (before []marked) {
 	s.Lock()
 	defer s.Unlock()
-	for seg := private.FirstPMA(s.pmas, r.Start); seg.Node != nil && private.PMAStart(seg) < r.End; seg = private.NextPMA(seg) {
+	for seg := private.FirstPMA(s.pmas, r.Start); seg.Node != nil && private.PMARange(seg).Start < r.End; seg = private.NextPMA(seg) {
 		if p := private.PMAAt(seg); p.Private && p.NeedCOW {
 			seg = private.IsolatePMA(s.pmas, seg, r)
+			before = append(before, marked{private.PMARange(seg), private.PMAAt(seg).Huge})
 			setReadOnly(private.PMAAt(seg), readOnly)
 		}
 	}
+	return before
 }
 
 // countBases subtracts the memory in bases from the free memory that sysinfo reports.

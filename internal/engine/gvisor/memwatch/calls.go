@@ -114,7 +114,7 @@ func touch(t *kernel.Task, m *mm.MemoryManager, buffers hostarch.AddrRangeSeq, w
 func readEachPage(blocks safemem.BlockSeq) (uint64, error) {
 	sink := safemem.BlockFromSafeSlice(make([]byte, 1))
 	for rest := blocks; !rest.IsEmpty(); rest = rest.Tail() {
-		for b := rest.Head(); b.Len() > 0; b = b.DropFirst(hostarch.PageSize) {
+		for b := rest.Head(); b.Len() > 0; b = b.DropFirst(hostarch.MinPageSize) {
 			if _, err := safemem.Copy(sink, b); err != nil {
 				return 0, err
 			}
@@ -208,7 +208,7 @@ func fileGrowth(t *kernel.Task, file *vfs.FileDescription, offset, length int64)
 		length -= max(int64(stat.Size)-offset, 0) //nolint:gosec // sizes of files are signed
 	}
 	if fs, err := file.StatFS(t); err == nil && fs.BlocksFree < math.MaxInt32 {
-		length = min(length, int64(fs.BlocksFree)*hostarch.PageSize)
+		length = min(length, int64(fs.BlocksFree)*hostarch.MinPageSize)
 	}
 	return min(length, maxGrowth)
 }
@@ -227,7 +227,7 @@ func prepareAllocate(t *kernel.Task, args arch.SyscallArguments) (int64, error) 
 
 // prepareMincore counts the result, a byte per page, which the sentry builds in its heap before it copies it.
 func prepareMincore(_ *kernel.Task, args arch.SyscallArguments) (int64, error) {
-	return int64(min(2*(args[1].Uint64()/hostarch.PageSize), maxGrowth)), nil
+	return int64(min(2*(args[1].Uint64()/hostarch.MinPageSize), maxGrowth)), nil
 }
 
 // prepareDescriptor counts the growth of the descriptor table, which has a bit for each number up to the highest. The call itself rejects

@@ -119,18 +119,18 @@ func (m *tmpfsMounts) addSegments(tasks ...*kernel.Task) {
 func tmpfsMountOf(fs *vfs.Filesystem, memory int64) tmpfsMount {
 	one := tmpfsMount{
 		used: private.TmpfsPagesUsed.Of(fs.Impl()), max: private.TmpfsMaxPages.Of(fs.Impl()),
-		size: uint64(memory) / 2 / hostarch.PageSize, //nolint:gosec // positive
+		size: uint64(memory) / 2 / hostarch.MinPageSize, //nolint:gosec // positive
 	}
 	if text, ok := vfs.GenericParseMountOptions(fs.Impl().MountOptions())["size"]; ok {
 		kib, _ := strconv.ParseUint(strings.TrimSuffix(text, "k"), 10, 64) // 0 means no limit
-		one.size = cmp.Or(kib/(hostarch.PageSize>>10), math.MaxInt64)
+		one.size = cmp.Or(kib/(hostarch.MinPageSize>>10), math.MaxInt64)
 	}
 	return one
 }
 
 // resize lets each mount grow by what is left of the common limit, and returns that in bytes.
 func (m *tmpfsMounts) resize(memory int64) int64 {
-	limit := uint64(memory-memory/commandPart) / hostarch.PageSize //nolint:gosec // positive
+	limit := uint64(memory-memory/commandPart) / hostarch.MinPageSize //nolint:gosec // positive
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var total uint64
@@ -149,7 +149,7 @@ func (m *tmpfsMounts) resize(memory int64) int64 {
 		atomic.StoreUint64(one.max, max(used, min(one.size, used+left)))
 	}
 	m.crowded.Store(total > limit/2)
-	return int64(left * hostarch.PageSize) //nolint:gosec // less than memory
+	return int64(left * hostarch.MinPageSize) //nolint:gosec // less than memory
 }
 
 // isTmpfsMount reports whether fs is a tmpfs in the guest's memory. Memfds and shared anonymous mappings do not count, because

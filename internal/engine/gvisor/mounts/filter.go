@@ -5,25 +5,32 @@ import (
 
 	"gvisor.dev/gvisor/pkg/bpf"
 	"gvisor.dev/gvisor/pkg/seccomp"
-	"gvisor.dev/gvisor/runsc/fsgofer/filter/config"
+	fsgofer "gvisor.dev/gvisor/runsc/gofer/fs"
+	"gvisor.dev/gvisor/runsc/gofer/fs/filter/config"
 )
 
 // seccompFilter returns the mount server's seccomp filter: gVisor's rules for its file server, and ownRules. Compiling it is slow, so a
 // precompiled filter is used if this architecture has one, see TestFilterIsExact.
-func seccompFilter() ([]bpf.Instruction, error) {
-	if filter := unpackFilter(compiledFilter()); len(filter) > 0 {
-		return filter, nil
+func seccompFilter() (filter []bpf.Instruction, err error) {
+	if filter = unpackFilter(compiledFilter()); len(filter) == 0 {
+		if filter, err = compileFilter(); err != nil {
+			return nil, fmt.Errorf("compile the seccomp filter: %w", err)
+		}
 	}
-	filter, err := compileFilter()
-	if err != nil {
-		return nil, fmt.Errorf("compile the seccomp filter: %w", err)
+	for i := range filter {
+		if filter[i].K == anyDirectory {
+			filter[i].K = uint32(fsgofer.ProcSelfFD()) //nolint:gosec // a descriptor
+		}
 	}
 	return filter, nil
 }
 
+// anyDirectory stands for gVisor's descriptor of /proc/self/fd in a compiled filter.
+const anyDirectory = 0x7654_3210
+
 // compileFilter compiles the filter. The result contains this process's PID, which must be 1.
 func compileFilter() ([]bpf.Instruction, error) {
-	rules, deny := config.Rules(config.Options{LisafsNeeded: true, ExtraRules: []seccomp.SyscallRules{ownRules()}})
+	rules, deny := config.Rules(config.Options{HostFS: config.HostFSReadWrite, ProcSelfFD: anyDirectory, ExtraRules: []seccomp.SyscallRules{ownRules()}})
 	program := seccomp.Program{RuleSets: []seccomp.RuleSet{{Rules: deny}, {Rules: rules, Action: seccomp.Allow}}}
 	filter, _, err := program.Build()
 	return filter, err

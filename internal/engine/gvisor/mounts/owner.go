@@ -24,7 +24,7 @@ type PrepareHomeArgs struct {
 // PrepareHome looks up a user, and falls back to root. It gives the user the root-owned directories between the home and each mount in it.
 func (g *Guest) PrepareHome(args *PrepareHomeArgs, out *Owner) error {
 	return g.inRoot(func(t *tree) error {
-		uid, gid := user.GetExecUIDGIDFromUser(t.ctx, t.space, args.User)
+		uid, gid, _ := user.GetExecUIDGIDFromUser(t.ctx, t.space, args.User) // root on error
 		*out = Owner{UID: uint32(uid), GID: uint32(gid)}
 		env, err := user.MaybeAddExecUserHome(t.ctx, t.space, uid, nil)
 		if err != nil || uid == auth.RootKUID {

@@ -9,7 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
 	"gvisor.dev/gvisor/pkg/sync"
-	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/specutils"
 )
 
@@ -29,7 +29,7 @@ var (
 	LoaderMountConfs    = field[[]specutils.GoferMountConf](loader, "root.goferMountConfs")
 	LoaderMountFiles    = field[[]*fd.FD](loader, "root.goferFDs")
 	LoaderContainerName = field[string](loader, "root.containerName")
-	LoaderMountHints    = field[*boot.PodMountHints](loader, "mountHints")
+	LoaderMountHints    = field[*sentryapi.PodMountHints](loader, "mountHints")
 	LoaderController    = opaque(loader, "ctrl", "*controller")
 
 	ControllerServer   = field[*server.Server]("runsc/boot.controller", "srv")
@@ -50,6 +50,7 @@ var (
 	SpaceActiveMu   = opaque(memoryManager, "activeMu", "activeRWMutex")
 	SpaceMetadataMu = opaque(memoryManager, "metadataMu", "metadataMutex")
 	SpacePMAs       = opaque(memoryManager, "pmas", "pmaSet")
+	SpaceUnpatched  = field[bool](memoryManager, "syscallPatchingDisabled")
 	SpaceHost       = field[platform.AddressSpace](memoryManager, "as")
 
 	MemoryMu        = opaque(memoryFile, "mu", "memoryFileMutex")

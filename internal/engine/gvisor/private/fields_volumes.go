@@ -53,5 +53,5 @@ var (
 var (
 	ServerHandlers = field[[]lisafs.RPCHandler]("pkg/lisafs.Server", "handlers")
 	ServedImpl     = field[lisafs.ControlFDImpl]("pkg/lisafs.ControlFD", "impl")
-	ServedHostFD   = field[int]("runsc/fsgofer.controlFDLisa", "hostFD")
+	ServedHostFD   = field[int]("runsc/gofer/fs.controlFDLisa", "hostFD")
 )

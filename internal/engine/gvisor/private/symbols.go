@@ -11,12 +11,11 @@ import (
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/lisafs"
-	"gvisor.dev/gvisor/pkg/seccomp/precompiledseccomp"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/socket/netlink"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/timing"
-	"gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/config"
 )
 
@@ -26,11 +25,6 @@ import (
 //
 //go:linkname SetUpChroot gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd.setUpChroot
 func SetUpChroot(spec *specs.Spec, conf *config.Config, timer *timing.Timer) error
-
-// Filters has the compiled system call filters, by their options.
-//
-//go:linkname Filters gvisor.dev/gvisor/runsc/boot/filter.precompiledPrograms
-var Filters map[string]precompiledseccomp.Program //nolint:gochecknoglobals // gVisor's own variable
 
 // BaseProcessors is what gVisor adds to when it changes GOMAXPROCS. While it is 0, gVisor changes nothing.
 //
@@ -85,7 +79,7 @@ func OpenPacketSocket(i net.Interface, link hostlink.Link, hostGSO bool) (*Packe
 // CollectLinks describes the current network namespace. Only a test uses it.
 //
 //go:linkname CollectLinks gvisor.dev/gvisor/runsc/sandbox.collectLinksAndRoutes
-func CollectLinks(conf *config.Config, disableIPv6 bool) (boot.CreateLinksAndRoutesArgs, error)
+func CollectLinks(conf *config.Config, disableIPv6, excludeRDMA bool) (sentryapi.CreateLinksAndRoutesArgs, error)
 
 // PacketSocket has the layout of gVisor's socketEntry.
 type PacketSocket struct {

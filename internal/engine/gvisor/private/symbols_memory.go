@@ -75,10 +75,10 @@ func IsolatePMA(set unsafe.Pointer, seg Iterator, r hostarch.AddrRange) Iterator
 //go:linkname NextPMA gvisor.dev/gvisor/pkg/sentry/mm.pmaIterator.NextSegment
 func NextPMA(seg Iterator) Iterator
 
-// PMAStart returns a PMA's first address.
+// PMARange returns a PMA's addresses.
 //
-//go:linkname PMAStart gvisor.dev/gvisor/pkg/sentry/mm.pmaIterator.Start
-func PMAStart(seg Iterator) hostarch.Addr
+//go:linkname PMARange gvisor.dev/gvisor/pkg/sentry/mm.pmaIterator.Range
+func PMARange(seg Iterator) hostarch.AddrRange
 
 // PMAAt returns the PMA itself.
 //

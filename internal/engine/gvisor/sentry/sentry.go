@@ -1,11 +1,11 @@
 // Package sentry embeds the binary that each sandbox runs in, and stores those of other gVisor versions that checkpoints still need.
 //
-// A sandbox's start executes the sentry three times. As a binary of its own it contains only gVisor, and starts in a third of the
+// As a binary of its own, the sentry contains only gVisor, and starts in a third of the
 // time that the whole of Cloister takes. `make sentry` puts it into bin, which is not under version control: a binary from
 // `go install` does not embed it, and is its own sentry.
 //
 // Binaries are named by digest. All sentries of one gVisor version load each other's checkpoints, so one per version is enough.
-// The mutex of a Store is never held across I/O.
+// Store.mu is never held across I/O.
 package sentry
 
 import (
@@ -31,6 +31,8 @@ var files embed.FS
 const (
 	prefix   = "cloister-sentry-"
 	embedded = "bin/" + prefix + runtime.GOARCH
+	// embeddedFirst is the sentry of types.FirstGVisor.
+	embeddedFirst = embedded + ".first"
 	// digestLen is how much of the digest, in hex, names a binary.
 	digestLen = 16
 	// maxSize bounds a binary, in bytes. One from `go install` is the whole of Cloister with debug information.
@@ -40,9 +42,9 @@ const (
 
 func pathOf(dir, digest string) string { return filepath.Join(dir, prefix+digest[:digestLen]) }
 
-// embeddedDigest returns the digest of the embedded sentry, or "" if there is none. The archive itself would stay in memory once read.
-func embeddedDigest() string {
-	text, err := files.ReadFile(embedded + ".sha256")
+// embeddedDigest returns the digest of an embedded sentry, or "" if there is none. The archive itself would stay in memory once read.
+func embeddedDigest(name string) string {
+	text, err := files.ReadFile(name + ".sha256")
 	if err != nil || len(text) < 2*sha256.Size {
 		return ""
 	}
@@ -51,7 +53,7 @@ func embeddedDigest() string {
 
 // Digest returns the SHA-256 digest, in hex, of this release's sentry: the embedded one, or else this binary.
 func Digest() (string, error) {
-	if digest := embeddedDigest(); digest != "" {
+	if digest := embeddedDigest(embedded); digest != "" {
 		return digest, nil
 	}
 	f, err := os.Open(self)
@@ -68,7 +70,14 @@ func Digest() (string, error) {
 
 // Install writes the embedded sentry into dir unless it exists. It returns the path, or "" if no sentry is embedded.
 func Install(dir string) (string, error) {
-	digest := embeddedDigest()
+	return install(dir, embedded)
+}
+
+// FirstDigest is Digest for the embedded sentry of types.FirstGVisor. It returns "" if there is none.
+func FirstDigest() string { return embeddedDigest(embeddedFirst) }
+
+func install(dir, name string) (string, error) {
+	digest := embeddedDigest(name)
 	if digest == "" {
 		return "", nil
 	}
@@ -76,7 +85,7 @@ func Install(dir string) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	packed, err := files.ReadFile(embedded + ".gz")
+	packed, err := files.ReadFile(name + ".gz")
 	if err == nil {
 		err = unpack(packed, path)
 	}

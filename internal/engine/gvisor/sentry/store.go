@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 const gvisorModule = "gvisor.dev/gvisor"
@@ -28,6 +29,8 @@ const gvisorModule = "gvisor.dev/gvisor"
 // The directory is the only index: a binary that an operator copies into it is used immediately. A Store is safe for concurrent use.
 type Store struct {
 	dir, current string
+	// unpacking is held while the embedded sentry of types.FirstGVisor is written.
+	unpacking sync.Mutex
 
 	mu      sync.Mutex
 	trusted []string
@@ -43,7 +46,7 @@ type binary struct {
 	added         time.Time
 }
 
-// list returns the binaries, the preferred ones first: the current one, then the most recently added.
+// list returns the binaries, the preferred ones first: the embedded ones, then the most recently added.
 func (s *Store) list() ([]binary, error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -62,15 +65,20 @@ func (s *Store) list() ([]binary, error) {
 		}
 	}
 	slices.SortFunc(all, func(a, b binary) int {
-		switch s.current {
-		case a.path:
+		switch {
+		case s.embeds(a) && !s.embeds(b):
 			return -1
-		case b.path:
+		case s.embeds(b) && !s.embeds(a):
 			return 1
 		}
 		return b.added.Compare(a.added)
 	})
 	return all, nil
+}
+
+func (s *Store) embeds(b binary) bool {
+	first := FirstDigest()
+	return b.path == s.current || first != "" && b.path == pathOf(s.dir, first)
 }
 
 // versionOf returns the gVisor version of a binary, or "" if it is not a sentry for this architecture.
@@ -84,6 +92,14 @@ func versionOf(build *debug.BuildInfo) string {
 
 // Path returns the sentry of a gVisor version. The next Sweep does not delete it. Errors: ErrNotFound.
 func (s *Store) Path(version string) (string, error) {
+	if version == types.FirstGVisor { // the sentries that 0.1 and 0.2 have left lack calls that the daemon needs
+		s.unpacking.Lock()
+		_, err := install(s.dir, embeddedFirst)
+		s.unpacking.Unlock()
+		if err != nil {
+			return "", err
+		}
+	}
 	all, err := s.list()
 	if err != nil {
 		return "", err

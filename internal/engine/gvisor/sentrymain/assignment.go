@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	sentryusage "gvisor.dev/gvisor/pkg/sentry/usage"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
@@ -24,7 +25,7 @@ import (
 // warmUpDecoder warms up the JSON decoder's type cache for the messages of a start. Filling it takes longer than decoding them.
 func warmUpDecoder() error {
 	var errs []error
-	for _, v := range []any{&sentryproto.Assignment{}, &runscboot.CreateLinksAndRoutesArgs{}, &runscboot.RestoreOpts{}} {
+	for _, v := range []any{&sentryproto.Assignment{}, &sentryapi.CreateLinksAndRoutesArgs{}, &sentryapi.RestoreOpts{}} {
 		errs = append(errs, json.Unmarshal([]byte("{}"), v))
 	}
 	return errors.Join(errs...)
@@ -95,6 +96,6 @@ func (p *placeholder) apply(l *runscboot.Loader, o *sentryproto.Assignment) (err
 	first.Argv, first.Envv = o.Spec.Process.Args, o.Spec.Process.Env
 	first.UTSNamespace.RestoreSpecValues(o.Spec.Hostname, o.Spec.Domainname)
 	*private.LoaderMountConfs.Of(l) = o.Mounts
-	*private.LoaderMountHints.Of(l), err = runscboot.NewPodMountHints(o.Spec)
+	*private.LoaderMountHints.Of(l), err = sentryapi.NewPodMountHints(o.Spec)
 	return err
 }

@@ -57,8 +57,8 @@ const responseWait = 2 * time.Second
 const exitFailed = 128
 
 func (b *booter) run() (unix.WaitStatus, error) {
-	if size := os.Getpagesize(); size != hostarch.PageSize {
-		return 0, fmt.Errorf("the host's kernel has %d KiB pages: boot one with %d KiB pages", size>>10, hostarch.PageSize>>10)
+	if size := os.Getpagesize(); size != hostarch.MinPageSize {
+		return 0, fmt.Errorf("the host's kernel has %d KiB pages: boot one with %d KiB pages", size>>10, hostarch.MinPageSize>>10)
 	}
 	cpuid.Initialize()
 	ring0.InitDefault()
@@ -84,10 +84,14 @@ func (b *booter) run() (unix.WaitStatus, error) {
 	if err := checkNoOpenDirs(); err != nil {
 		return 0, err
 	}
-	l.PreSeccompCallback = assertNoProc
+	l.PreSeccompCallback = func(int) {
+		assertNoProc()
+		installFilter(l, args.Conf)
+	}
 	restore := &mapped.Restore{}
 	controlServer(l).Register(restore)
 	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, restoredMemory(l)) })
+	l.StartControlServer()
 	if err := b.awaitStart(l, args); err != nil {
 		return 0, err
 	}
@@ -170,7 +174,7 @@ func (b *booter) loaderArgs() (*runscboot.Args, error) {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
 	file := os.NewFile(uintptr(b.Spec), "spec") //nolint:gosec // a descriptor
-	spec, err := specutils.ReadSpecFromFile(b.Bundle, file, conf)
+	spec, err := specutils.ReadSpecFromFile(b.Bundle, file, specutils.SpecOpts{Conf: conf})
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("read spec: %w", err)
 	}
@@ -181,7 +185,7 @@ func (b *booter) loaderArgs() (*runscboot.Args, error) {
 		NumCPU: int(b.size.CPUs), CPUQuota: -1, TotalMem: memory, TotalHostMem: memory, // the second limits the size of a tmpfs
 		NvidiaHostSettings: &nvconf.HostSettings{}, StartupTimer: starttime.Timer("boot"),
 		// Unused descriptors must be -1, because 0 is valid.
-		PinRingFD: -1, DevGoferFD: -1, ExecFD: -1, PodInitConfigFD: -1, RootfsUpperTarFD: -1,
+		PinRingFD: -1, ProcSelfFD: -1, CPUDMALatencyFD: -1, DevGoferFD: -1, ExecFD: -1, PodInitConfigFD: -1, RootfsUpperTarFD: -1,
 	}
 	if sock, ok := b.Numbered[sentryproto.CheckpointFile]; ok {
 		a.FSRestoreFDs, a.FSRestoreCheckpointGofer = []*fd.FD{fd.New(sock)}, true

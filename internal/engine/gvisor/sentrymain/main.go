@@ -56,7 +56,6 @@ func runSentry() (unix.WaitStatus, error) {
 	b.garbage.PutOff()
 	log.SetTarget(&log.MultiEmitter{}) // standard error is for panics
 	_ = time.Local.String()            // loads the time zone before seccomp forbids that
-	registerSeccomp()
 	reuseKVM()
 	disablePointerAuth()
 	b.watch = memwatch.Install(b.size, b.Numbered)

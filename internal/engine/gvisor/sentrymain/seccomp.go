@@ -1,23 +1,37 @@
 package sentrymain
 
 import (
-	"gvisor.dev/gvisor/runsc/boot/filter"
+	"fmt"
 
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+	"gvisor.dev/gvisor/pkg/bpf"
+	"gvisor.dev/gvisor/pkg/seccomp"
+	"gvisor.dev/gvisor/pkg/sentry/platform"
+	runscboot "gvisor.dev/gvisor/runsc/boot"
+	"gvisor.dev/gvisor/runsc/boot/filter"
+	"gvisor.dev/gvisor/runsc/config"
 )
 
-// Compiling the seccomp filter costs each sentry about 10 ms of CPU time. The gVisor module has no precompiled filters and no API to add
-// one, so its table is accessed with linkname. A sentry ignores a filter whose options do not match, and compiles its own.
+// Compiling the seccomp filter costs each sentry about 10 ms of CPU time, and the gVisor module has no precompiled filters.
 //
 //go:generate env CGO_ENABLED=0 go run ./seccompgen seccomp_amd64.go
 
-// registerSeccomp adds our filters to gVisor's table.
-func registerSeccomp() {
-	filter.GetPrecompiled("") // makes the table
-	if private.Filters == nil {
-		return
-	}
+// installFilter installs the precompiled filter. Only a success disables gVisor's own, which it would compile next.
+func installFilter(l *runscboot.Loader, conf *config.Config) {
+	program, err := renderFilter(filterOptions(kernelOf(l).SeccompInfo(), controlServer(l).FD()))
+	conf.DisableSeccomp = err == nil && seccomp.SetFilter(program) == nil
+}
+
+// filterOptions describes a sentry without access to the host's files, network or devices.
+func filterOptions(info platform.SeccompInfo, controller int) filter.Options {
+	return filter.Options{Platform: info, ControllerFD: uint32(controller), VendorSyscalls: filter.HostVendorSyscalls()} //nolint:gosec // a descriptor
+}
+
+func renderFilter(opts filter.Options) ([]bpf.Instruction, error) {
+	key := opts.ConfigKey()
 	for _, p := range filters() {
-		private.Filters[p.Name] = p
+		if p.Name == key {
+			return p.RenderInstructions(opts.Vars())
+		}
 	}
+	return nil, fmt.Errorf("no precompiled filter for %s", key)
 }

@@ -11,7 +11,6 @@ import (
 	"gvisor.dev/gvisor/pkg/bpf"
 	"gvisor.dev/gvisor/pkg/seccomp"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
-	"gvisor.dev/gvisor/runsc/boot/filter"
 	filterconfig "gvisor.dev/gvisor/runsc/boot/filter/config"
 	"gvisor.dev/gvisor/runsc/config"
 )
@@ -50,18 +49,13 @@ func TestFilterIsExact(t *testing.T) {
 
 func compareFilters(t *testing.T) {
 	t.Helper()
-	registerSeccomp()
 	systrap, err := platform.Lookup("systrap")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, info := range systrap.PrecompiledSeccompInfo() {
-		opts := filterconfig.Options{Platform: info, ControllerFD: 77}
-		p, ok := filter.GetPrecompiled(opts.ConfigKey())
-		if !ok {
-			t.Fatalf("no filter for %s%s", opts.ConfigKey(), regenerate)
-		}
-		got, err := p.RenderInstructions(opts.Vars())
+		opts := filterOptions(info, 77)
+		got, err := renderFilter(opts)
 		if err != nil {
 			t.Fatalf("%v%s", err, regenerate)
 		}

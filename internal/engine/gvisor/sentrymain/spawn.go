@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
@@ -128,7 +129,7 @@ func (c *command) openFiles(conf *config.Config, socket string) {
 	null := c.own(os.OpenFile(os.DevNull, os.O_RDWR, 0))
 	c.args.Stdio = []int{c.pass(null), c.pass(null), c.pass(null)}
 	c.Stderr = c.own(os.OpenFile(conf.PanicLog, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600))
-	c.args.Spec = c.pass(c.own(specutils.OpenSpec(c.args.Bundle)))
+	c.args.Spec = c.pass(c.own(os.Open(filepath.Join(c.args.Bundle, "config.json"))))
 	c.args.Controller = c.pass(c.own(listen(socket)))
 	c.Env = []string{"GODEBUG=containermaxprocs=0,memprofilerate=0"}
 	if conf.Platform == sentryproto.PlatformKVM {

@@ -38,7 +38,7 @@ func Ahead(p platform.Platform) error {
 	}
 	// An address space needs two host processes, created with ptrace. The platform reuses released address spaces, even after a restore.
 	for range spacesAhead {
-		space, err := p.NewAddressSpace()
+		space, err := p.NewAddressSpace(platform.AddressSpaceOptions{})
 		if err != nil {
 			return fmt.Errorf("create an address space: %w", err)
 		}

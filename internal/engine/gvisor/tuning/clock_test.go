@@ -39,7 +39,7 @@ func clockPage(t *testing.T) *kernel.VDSOParamPage {
 		t.Fatal(err)
 	}
 	t.Cleanup(memory.Destroy)
-	page, err := memory.Allocate(hostarch.PageSize, pgalloc.AllocOpts{Kind: usage.System})
+	page, err := memory.Allocate(hostarch.MinPageSize, pgalloc.AllocOpts{Kind: usage.System})
 	if err != nil {
 		t.Fatal(err)
 	}
