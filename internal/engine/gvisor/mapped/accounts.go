@@ -12,9 +12,17 @@ func (a accounts) hide(extents []bases.Extent) (show func()) {
 	a.Lock()
 	defer a.Unlock()
 	taken := a.take(extents)
+	var committed uint64 // gVisor compares the total with what it has saved
+	for _, t := range taken {
+		if t.Value.KnownCommitted {
+			committed += fileRange(accountSpan(t)).Length()
+		}
+	}
+	*a.committed -= committed
 	return func() {
 		a.Lock()
 		defer a.Unlock()
+		*a.committed += committed
 		for _, t := range taken {
 			private.InsertAccount(a.set, fileRange(accountSpan(t)), t.Value)
 		}
