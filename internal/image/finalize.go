@@ -42,7 +42,7 @@ func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err 
 		func() error { return f.network(s.cfg.Nameservers) },
 	}
 	if !finalized {
-		steps = append(steps, f.user, f.sudo, f.profile, f.python, f.services, f.identity, f.mounts, f.docker)
+		steps = append(steps, f.user, f.sudo, f.profile, f.python, f.services, f.identity, f.mounts, f.docker, f.gdb)
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -281,6 +281,15 @@ func (f finalizer) python() error {
 		}
 	}
 	return nil
+}
+
+// gdb makes Debian's gdb watch variables by single steps. gVisor has no debug registers, and gdb has no automatic fallback.
+func (f finalizer) gdb() error {
+	const name = "/etc/gdb/gdbinit.d/watchpoints.gdb"
+	if f.Lookup("/var/lib/dpkg/status") == nil || f.exists(name) {
+		return nil
+	}
+	return f.WriteFile(name, []byte("set can-use-hw-watchpoints 0\n"), f.attr(0o644))
 }
 
 // services stops package installations from starting daemons, and sets a locale that always exists.

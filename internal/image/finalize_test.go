@@ -34,6 +34,7 @@ func TestFinalize(t *testing.T) {
 		{"/etc/docker/daemon.json", `{"iptables": false, "ip6tables": false, "features": {"containerd-snapshotter": false}}` + "\n", 0o644, 0},
 		{"/etc/profile", "if [ \"${EUID:-$(id -u)}\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\n", 0o644, 0},
 		{"/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755, 0},
+		{"/etc/gdb/gdbinit.d/watchpoints.gdb", "set can-use-hw-watchpoints 0\n", 0o644, 0},
 		{"/etc/mtab", "/proc/self/mounts", 0o777, 0},
 		{"/usr/bin/python", "python3", 0o777, 0},
 		{"/etc/machine-id", "", 0o644, 0},

@@ -56,6 +56,7 @@ func correctCalls() {
 	wrapCalls(savesNetworks(clone3Flags), unix.SYS_CLONE3)
 	WrapNamed(pollWithoutFalseErrors, "poll", "ppoll")
 	protectInit()
+	wrapCalls(rejectWatchpoints, unix.SYS_PTRACE)
 	wrapCalls(trackBind, unix.SYS_BIND)
 	wrapCalls(acceptAnnouncements, unix.SYS_SENDTO)
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
