@@ -11,4 +11,5 @@ func Install() {
 	installRouteProtocol()
 	correctCalls()
 	state.Register((*networks)(nil))
+	state.Register((*procfs)(nil))
 }

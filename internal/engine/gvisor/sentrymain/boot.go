@@ -32,6 +32,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
@@ -115,6 +116,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	controlServer(l).Register(memory)
 	b.watch.Disk.Booting = kernelOf(l).GlobalInit() == nil
 	compat.Restored(kernelOf(l))
+	compat.ReplaceFilesystems(kernelOf(l), compat.Procfs(), pty.Devpts())
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)
 	b.directories.Kernel = kernelOf(l)

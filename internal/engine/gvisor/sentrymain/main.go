@@ -18,9 +18,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/jobs"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
@@ -60,6 +62,8 @@ func runSentry() (unix.WaitStatus, error) {
 	disablePointerAuth()
 	b.watch = memwatch.Install(b.size, b.Numbered)
 	compat.Install()
+	jobs.Install()
+	pty.Install()
 	mapped.Install()
 	mounts.Install()
 	b.watch.GuardMetadata() // after mounts.Install, which replaces open
