@@ -20,6 +20,7 @@ func suites() []suite {
 	return []suite{
 		{"unit", "single packages, and the simulated cluster", unitParts()},
 		{"engines", "gVisor and QEMU, also on cgroup v2 and with KVM", engineParts()},
+		{"linux", "differences from Linux, and programs in a terminal", linuxParts()},
 		{"console", "the web console in a browser, and single sign-on", consoleParts()},
 		{"sdk", "E2B's SDKs and CLI, MCP, and the built-in templates", sdkParts()},
 		{"cluster", "joins, drains, failover, certificates and chaos", clusterParts()},
@@ -80,6 +81,16 @@ func engineParts() []part {
 		{
 			tier: tierFull, paths: []string{"test/kvm", "test/hosts/cgroup2/cluster_*"}, tag: emulated, nested: "kvm",
 			weight: oneCPU, timeout: 130 * time.Minute,
+		},
+	}
+}
+
+func linuxParts() []part {
+	return []part{
+		{tier: tierIntegration, paths: hosts("linux/"), weight: oneCPU, timeout: hostTimeout},
+		{
+			tier: tierSlow, paths: []string{"test/hosts/linux"}, tests: []string{"TestDifferencesOfQEMU"}, weight: oneCPU, timeout: 30 * time.Minute,
+			inputs: []string{"docs/reference/linux-differences.md", "internal/engine/qemu", "test/hosts/linux", "test/probe"},
 		},
 	}
 }
