@@ -258,6 +258,9 @@ func changedMount(message string) string {
 		return text
 	}
 	_, text, gone := strings.Cut(message, "failed to walk ")
+	if strings.Contains(message, "file type validation failed") {
+		_, text, gone = strings.Cut(message, "gofer.dentry(")
+	}
 	if !gone {
 		return ""
 	}

@@ -175,7 +175,16 @@ func TestMountChangedWhilePaused(t *testing.T) {
 	if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `"/data/x"`) {
 		t.Errorf("resume without the file: got %v; want ErrConflict that names it", err)
 	}
-	if err := os.Rename(file+".away", file); err != nil {
+	if err := os.Mkdir(file, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	s.ID = types.NewSandboxID("testno")
+	if err := e.Start(testContext(t), ws.attach(t, s)); !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), `"/data/x"`) {
+		t.Errorf("resume with a directory in its place: got %v; want ErrConflict that names it", err)
+	}
+	s.ID = types.NewSandboxID("testno")
+	s = ws.attach(t, s)
+	if err := errors.Join(os.Remove(file), os.Rename(file+".away", file)); err != nil {
 		t.Fatal(err)
 	}
 	s.Mounts = []engine.Mount{{Dir: dir, Path: "/data", Shared: true}} // from now on

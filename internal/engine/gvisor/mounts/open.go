@@ -33,6 +33,7 @@ var inUse atomic.Bool
 // created.
 func Install() {
 	state.Register((*sharedFile)(nil))
+	state.Register((*loadHook)(nil))
 	installFlushes()
 	opening := func(read func(arch.SyscallArguments) openCall) func(kernel.SyscallFn) kernel.SyscallFn {
 		return func(call kernel.SyscallFn) kernel.SyscallFn {
@@ -201,6 +202,7 @@ const LostLock = "lock lost: "
 // Begin must be called before the guest runs. shared maps each mount path to whether others may change its files, which may differ from the
 // checkpoint. Begin reacquires the guest's locks. Its error names a file that another sandbox may have locked in the meantime.
 func Begin(k *kernel.Kernel, shared map[string]bool) error {
+	k.AddStateToCheckpoint(loadHookKey, &loadHook{k})
 	inUse.Store(len(shared) > 0)
 	files := reopened
 	reopened = nil

@@ -10,7 +10,7 @@ import (
 )
 
 // gVisor loads a checkpoint only if it can reopen every file that the guest had open, and recreate those that were deleted. To load a guest that will
-// never run, a stand-in server reports success for all of that and touches no file.
+// never run, a stand-in server reports success for all of that and touches no file. Only sentries of types.FirstGVisor use it, see loadHook.
 
 // standInFD is the number of all files of a stand-in server. No real file has it.
 const standInFD lisafs.FDID = 1 << 31

@@ -19,6 +19,7 @@ const (
 //
 //nolint:gochecknoglobals // declarations
 var (
+	Filesystems      = field[map[*vfs.Filesystem]struct{}]("pkg/sentry/vfs.VirtualFilesystem", "filesystems")
 	FileImpl         = field[vfs.FileDescriptionImpl]("pkg/sentry/vfs.FileDescription", "impl")
 	GoferRegularFile = opaque("pkg/sentry/fsimpl/gofer.regularFileFD", "fileDescription", "fileDescription")
 	GoferDirectory   = opaque("pkg/sentry/fsimpl/gofer.directoryFD", "fileDescription", "fileDescription")

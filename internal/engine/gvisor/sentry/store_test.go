@@ -27,12 +27,16 @@ func fakeSentry(t *testing.T, version, arch, name string) []byte {
 		info = append(enc.AppendUvarint(info, uint64(len(text))), text...)
 	}
 	info = append(info, make([]byte, 16)...)
-	const header, prog = 64, 56
+	const header, prog, section, names = 64, 56, 64, "\x00.go.buildinfo\x00"
+	size := uint64(len(info))
 	var file bytes.Buffer
 	for _, part := range []any{
-		elf.Header64{Ident: [16]byte{0x7f, 'E', 'L', 'F', 2, 1, 1}, Version: 1, Phoff: header, Phentsize: prog, Phnum: 1},
+		elf.Header64{Ident: [16]byte{0x7f, 'E', 'L', 'F', 2, 1, 1}, Version: 1, Phoff: header, Phentsize: prog, Phnum: 1, Shoff: header + prog + size, Shentsize: section, Shnum: 2, Shstrndx: 1},
 		elf.Prog64{Type: uint32(elf.PT_LOAD), Flags: uint32(elf.PF_W), Off: header + prog, Vaddr: 4096, Filesz: uint64(len(info)), Memsz: uint64(len(info))},
 		info,
+		elf.Section64{Name: 1, Type: uint32(elf.SHT_PROGBITS), Addr: 4096, Off: header + prog, Size: size},
+		elf.Section64{Type: uint32(elf.SHT_STRTAB), Off: header + prog + size + 2*section, Size: uint64(len(names))},
+		[]byte(names),
 	} {
 		if err := enc.Write(&file, enc.LittleEndian, part); err != nil {
 			t.Fatal(err)
