@@ -157,12 +157,7 @@ func basesIn(dir string) map[string]int64 {
 
 // TestGenerationsMatchAnUnsavedGuest changes memory at random, between random kinds of saves. Each checkpoint is deleted while it is mapped.
 func TestGenerationsMatchAnUnsavedGuest(t *testing.T) {
-	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("seed %d", seed)
-	l, rng := newPageLab(t, newTestEnv(t)), rand.New(rand.NewPCG(seed, 0))
+	l, rng := newPageLab(t, newTestEnv(t)), seeded(t)
 	model, g := l.boot(256, "pages map 24", "pages fork"), l.boot(256, "pages map 24", "pages fork")
 	for _, kind := range rng.Perm(14) {
 		change := fmt.Sprint("pages change ", rng.Uint32())
@@ -351,4 +346,14 @@ func TestBasesAreSparseOnXFS(t *testing.T) {
 	if used, data := basesIn(dir)[table.Bases[0]], bases.Bytes(table.Extents); used > data+1<<20 {
 		t.Errorf("the base takes %d bytes for %d bytes of memory", used, data)
 	}
+}
+
+func seeded(t *testing.T) *rand.Rand {
+	t.Helper()
+	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
+	if err != nil {
+		seed = rand.Uint64()
+	}
+	t.Logf("seed %d", seed)
+	return rand.New(rand.NewPCG(seed, 0))
 }

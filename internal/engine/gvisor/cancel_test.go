@@ -12,7 +12,7 @@ import (
 // TestThawDuringAbandonedSave cancels a move, and retries the thaw while the sentry is still saving. Each attempt times out, as it does
 // with very many files.
 func TestThawDuringAbandonedSave(t *testing.T) {
-	c := newManyFilesGuest(t)
+	c := newManyFilesGuest(t, "fifo")
 	id := c.spec.ID
 	g, err := c.e.guests.Find(id)
 	if err == nil {

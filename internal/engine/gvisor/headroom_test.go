@@ -34,12 +34,13 @@ type manyFilesGuest struct {
 	last  string // the path of its last file
 }
 
-func newManyFilesGuest(t *testing.T) manyFilesGuest {
+// newManyFilesGuest creates files of a kind: "regular", or "fifo" for files that are never packed.
+func newManyFilesGuest(t *testing.T, kind string) manyFilesGuest {
 	t.Helper()
 	c := manyFilesGuest{testEnv: newTestEnv(t), wire: newWire(t)}
 	files, memory := *manyFiles, int64(512<<20)
 	if files == 0 {
-		files, memory, c.sentryBytes = 12000, 20<<20, 40<<20
+		files, memory, c.sentryBytes = 32000, 56<<20, 40<<20
 	}
 	c.e, c.spec = c.open(t), c.testEnv.spec(t, "serve", ":"+strconv.Itoa(guestPort))
 	c.spec.NetNS, c.spec.Limits.MemoryBytes = c.wire.path, memory
@@ -49,10 +50,10 @@ func newManyFilesGuest(t *testing.T) manyFilesGuest {
 	c.limit = c.e.cgroups.Limit(c.spec.ID)
 	for made := 0; made < files; made += 15000 { // each command has a timeout
 		n := min(15000, files-made)
-		if got := c.wire.ask(t, fmt.Sprintf("files /n%d %d", made, n)); got != fmt.Sprint(n, " ok") {
+		if got := c.wire.ask(t, fmt.Sprintf("files /n%d %d %s", made, n, kind)); got != fmt.Sprint(n, " ok") {
 			t.Fatalf("create files after %d: %s", made, got)
 		}
-		c.last = fmt.Sprintf("/n%d/%d/file-%d.js", made, (n-1)/1000, (n-1)%1000)
+		c.last = fmt.Sprintf("/n%d/%d/last.js", made, (n-1)/1000)
 	}
 	c.wire.ask(t, "put "+c.last+" work")
 	c.wire.ask(t, "idle")
@@ -81,7 +82,7 @@ func (c manyFilesGuest) wantIntact(t *testing.T, e *Engine, id types.SandboxID, 
 }
 
 func TestManyFilesSurviveSaves(t *testing.T) {
-	c := newManyFilesGuest(t)
+	c := newManyFilesGuest(t, "regular")
 	for i, kind := range []engine.SaveKind{engine.SaveMemory, engine.SaveFiles, engine.SaveLayer} {
 		begin := time.Now()
 		dir, saved := c.save(t, c.e, c.spec.ID, engine.SaveSpec{Kind: kind})
@@ -116,7 +117,7 @@ func TestManyFilesSurviveSaves(t *testing.T) {
 }
 
 func TestManyFilesSurviveFailedSaves(t *testing.T) {
-	c := newManyFilesGuest(t)
+	c := newManyFilesGuest(t, "fifo")
 	id, groups := c.spec.ID, c.e.cgroups
 	spec := func() engine.SaveSpec { return engine.SaveSpec{Kind: engine.SaveMemory, Dir: t.TempDir()} }
 

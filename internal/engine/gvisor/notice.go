@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -23,12 +24,17 @@ const (
 	// runs.
 	noticeFile = "notices"
 	maxNotice  = 4 << 10
+	// maxLogged limits the lines that one sentry adds to the daemon's log.
+	maxLogged = 100
 )
 
 // noticeReader is the daemon's end.
 type noticeReader struct {
 	file  *os.File
 	lines *bufio.Reader
+	log   *slog.Logger
+	// logged counts the problems of the disk.
+	logged int
 }
 
 // createNoticePipe creates the FIFO of a new guest and returns the sentry's end.
@@ -53,7 +59,7 @@ func (e *Engine) Killed(ctx context.Context, id types.SandboxID) (engine.Killed,
 		if err != nil { // also for a guest that an earlier release started
 			return engine.Killed{}, engine.NotRunning(id)
 		}
-		g.notices = &noticeReader{file: f, lines: bufio.NewReaderSize(f, maxNotice)}
+		g.notices = &noticeReader{file: f, lines: bufio.NewReaderSize(f, maxNotice), log: e.log.With(slog.String("sandbox_id", string(id)))}
 	}
 	k, err := g.notices.next(ctx)
 	if err != nil {
@@ -66,7 +72,7 @@ func (e *Engine) Killed(ctx context.Context, id types.SandboxID) (engine.Killed,
 	return k, err
 }
 
-// next returns the next notice. It skips invalid lines, because the sentry is not trusted.
+// next returns the next kill, and logs the problems of the disk. It skips invalid lines, because the sentry is not trusted.
 func (r *noticeReader) next(ctx context.Context) (engine.Killed, error) {
 	stop := context.AfterFunc(ctx, func() { _ = r.file.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -78,10 +84,15 @@ func (r *noticeReader) next(ctx context.Context) (engine.Killed, error) {
 		if err != nil {
 			return engine.Killed{}, errors.Join(ctx.Err(), err)
 		}
-		var k engine.Killed
-		if json.Unmarshal(line, &k) == nil && (k.PID > 0 || k.Exhausted) {
-			k.Name = sentryproto.OneLine([]byte(k.Name))
-			return k, nil
+		var n sentryproto.Notice
+		switch {
+		case json.Unmarshal(line, &n) != nil:
+		case n.PID > 0 || n.Exhausted:
+			n.Name = sentryproto.OneLine([]byte(n.Name))
+			return n.Killed, nil
+		case n.Disk != "" && r.logged < maxLogged:
+			r.logged++
+			r.log.LogAttrs(ctx, slog.LevelError, "sandbox reports a disk error", slog.String("err", sentryproto.OneLine([]byte(n.Disk))))
 		}
 	}
 }

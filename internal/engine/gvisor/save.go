@@ -28,6 +28,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/layer"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
@@ -67,6 +68,7 @@ type saveOp struct {
 	writer  *bases.Writer
 	omitted mapped.Saved
 	table   bases.Table
+	records sentryproto.Records
 	// wasFrozen means that the guest was frozen before the save.
 	wasFrozen bool
 }
@@ -121,7 +123,8 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 	if len(s.mounts) > 0 {
 		_ = s.e.call(ctx, s.g, mounts.CallUnlinked, &unlinked) // a sentry of 0.2 does not know the call
 	}
-	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind, unlinked)
+	_ = s.e.call(ctx, s.g, sentryproto.CallRecords, &s.records) // a sentry without the call has none
+	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind, unlinked, s.records.HeapBytes)
 	if err != nil {
 		return engine.Saved{}, err
 	}
@@ -332,6 +335,8 @@ func (s *saveOp) complete() (engine.Saved, error) {
 	}
 	if s.spec.Kind != engine.SaveMemory {
 		saved.MemoryBytes = 0
+	} else {
+		m.RecordFormat = s.records.Format
 	}
 	if err := writeManifest(s.spec.Dir, m); err != nil {
 		return engine.Saved{}, err

@@ -36,7 +36,7 @@ const (
 	// the repository or reflinks, and those that check mounts and checkpoints in more detail than TestEngine and TestRestoredLimits. The
 	// pattern with a slash must be last, because later patterns would not match top-level tests.
 	testTag  = "cgroup2"
-	leaveOut = "^TestFilterVersion$|SecurityModel$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestFileLimit$|^TestHoarding|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestMount|BetweenGuests$|^TestLocksOverPause$|^TestGenerations|^TestSparseMemory$|OfABusyGuest$|^TestRecording|OnXFS$|/^shared$"
+	leaveOut = "^TestPacked(Forks|State|OnAFull)|SecurityModel$|^TestManySaves$|^TestLongLife$|^TestSaveK|^TestManyFilesSurviveSaves$|^TestFileLimit$|^TestHoarding|^TestHold$|^TestDamage$|^TestRestoredFragments$|^TestMount|BetweenGuests$|^TestLocksOverPause$|^TestGenerations|^TestSparseMemory$|OfABusyGuest$|^TestRecording|OnXFS$|/^shared$"
 	// parked selects the conformance tests in which the cgroups of prestarted sentries are handled differently.
 	parked = "^TestEngineParked$/^(Lifecycle|BrokenSpec|RestartAdopts|RestartFindsRemains|CancelledStartLeavesNothing|Stats|SaveMemory)$"
 )

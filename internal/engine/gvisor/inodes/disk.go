@@ -15,6 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
@@ -38,7 +39,7 @@ type Disk struct {
 // Preconditions: t makes the guest's first system call, and no other task is in one.
 func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
 	layers := private.OverlayOptions.Of(fs.Impl())
-	upper, device := layers.UpperRoot.Mount().Filesystem().Impl(), *private.OverlayDevice.Of(fs.Impl())
+	upper, device := packed.Tmpfs(layers.UpperRoot).Impl(), *private.OverlayDevice.Of(fs.Impl())
 	mounts := t.Kernel().GlobalInit().Leader().GetMountNamespace()
 	if mounts == nil {
 		return nil // the guest is exiting

@@ -9,12 +9,12 @@ import (
 	"gvisor.dev/gvisor/pkg/fspath"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/overlay"
-	"gvisor.dev/gvisor/pkg/sentry/fsimpl/tmpfs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
@@ -24,7 +24,7 @@ import (
 const (
 	// filesPerMiB is how many inodes a guest's disk holds for each MiB of the guest's memory.
 	filesPerMiB = 640
-	// bytesPerFile is the heap allowed for each. Measured: 2.4 to 2.7 KiB.
+	// bytesPerFile is the heap allowed for each. Measured for empty files: 1.2 KiB.
 	bytesPerFile = 3 << 10
 	// metadataPart of the cgroup's spare memory may be heap beyond that allowance before new metadata is rejected.
 	metadataPart = 4
@@ -42,7 +42,7 @@ func FileAllowance(memory int64) int64 { return MaxFiles(memory) * bytesPerFile 
 // Preconditions: no task is in a system call.
 func (w *Watch) prepareDisk(t *kernel.Task) {
 	for _, fs := range t.Kernel().VFS().GetFilesystems() {
-		if upper, ok := diskOf(fs); ok {
+		if upper, ok := packed.UpperOf(fs); ok {
 			if err := w.Disk.Begin(t, fs); err != nil {
 				fmt.Fprintln(os.Stderr, "sentry: number the files:", err) // they retain gVisor's numbers
 			}
@@ -54,26 +54,14 @@ func (w *Watch) prepareDisk(t *kernel.Task) {
 	}
 }
 
-// diskOf returns the upper layer of fs, if that is the guest's root.
-func diskOf(fs *vfs.Filesystem) (vfs.VirtualDentry, bool) {
-	if !private.OverlayOptions.In(fs.Impl()) {
-		return vfs.VirtualDentry{}, false
-	}
-	opts := private.OverlayOptions.Of(fs.Impl())
-	if !opts.UpperRoot.Ok() {
-		return vfs.VirtualDentry{}, false
-	}
-	file := tmpfs.MemoryFileOf(opts.UpperRoot.Mount().Filesystem())
-	return opts.UpperRoot, file != nil && file.ResourceID().Ok()
-}
-
+// IsDisk reports whether fs is the guest's root file system.
 func IsDisk(fs *vfs.Filesystem) bool {
-	_, ok := diskOf(fs)
+	_, ok := packed.UpperOf(fs)
 	return ok
 }
 
 func limitInodes(t *kernel.Task, upper vfs.VirtualDentry, most uint64) error {
-	fs := upper.Mount().Filesystem().Impl()
+	fs := packed.Tmpfs(upper).Impl()
 	limit, used := private.TmpfsMaxInodes.Of(fs), private.TmpfsInodesUsed.Of(fs)
 	if *limit == 0 {
 		// The overlay panics if it cannot create a whiteout. All whiteouts share one inode that is never freed, so create it now.
@@ -129,11 +117,11 @@ func (w *Watch) rejectCreation(flags int) func(kernel.SyscallFn) kernel.SyscallF
 	}
 }
 
-// metadataFull reports whether the sentry's live heap has used up the allowance.
+// metadataFull reports whether the sentry's live heap has used up the allowance. Packed files count, because the guest can unpack them all.
 func (w *Watch) metadataFull() bool {
 	const overheadPart = 16 // of the allowance, for what the Go runtime needs beside the objects
 	allowance := FileAllowance(w.limit)
-	limit := allowance - allowance/overheadPart + w.group.spare(w.limit)/metadataPart
+	limit := allowance - allowance/overheadPart + w.group.spare(w.limit)/metadataPart - w.Records.HeapBytes()
 	if heapObjects() < limit {
 		return false
 	}

@@ -32,12 +32,21 @@ func (n *noticeWriter) add(uptime int64, k engine.Killed) {
 	if !k.Exhausted {
 		text = fmt.Sprintf("Killed process %d (%s) anon-rss:%dkB, limit:%dkB", k.PID, sentryproto.OneLine([]byte(k.Name)), k.MemoryBytes>>10, k.LimitBytes>>10)
 	}
-	line := fmt.Sprintf("<3>[%12.6f] Out of memory: %s\n", time.Duration(uptime).Seconds(), text)
+	n.send(uptime, "Out of memory: "+text, sentryproto.Notice{Killed: k})
+}
+
+// ReportDisk reports a problem of the guest's disk in the same way as a kill.
+func (w *Watch) ReportDisk(k *kernel.Kernel, problem error) {
+	w.notices.send(k.MonotonicClock().Now().Nanoseconds(), "Disk: "+problem.Error(), sentryproto.Notice{Disk: problem.Error()})
+}
+
+func (n *noticeWriter) send(uptime int64, text string, notice sentryproto.Notice) {
+	line := fmt.Sprintf("<3>[%12.6f] %s\n", time.Duration(uptime).Seconds(), text)
 	n.mu.Lock()
 	n.log = append(n.log, line...)
 	n.log = n.log[max(0, len(n.log)-maxLog):]
 	n.mu.Unlock()
-	if raw, err := json.Marshal(k); err == nil {
+	if raw, err := json.Marshal(notice); err == nil {
 		_, _ = unix.Write(n.fd, append(raw, '\n')) // dropped if the pipe is full
 	}
 }

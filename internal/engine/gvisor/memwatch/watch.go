@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/inodes"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 )
 
 const (
@@ -68,6 +69,8 @@ type Watch struct {
 	promised atomic.Int64 // bytes by which system calls in flight grow files in memory
 	tmpfs    tmpfsMounts
 	Disk     inodes.Disk
+	// Records must be set before the guest runs.
+	Records *packed.Disk
 }
 
 // install wraps the guest's system calls. The watch starts with the first call.

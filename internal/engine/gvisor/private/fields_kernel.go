@@ -1,6 +1,8 @@
 package private
 
 import (
+	"sync/atomic"
+
 	"gvisor.dev/gvisor/pkg/abi/sentry"
 	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/control/server"
@@ -9,6 +11,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
 	"gvisor.dev/gvisor/pkg/sync"
+	"gvisor.dev/gvisor/pkg/urpc"
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 	"gvisor.dev/gvisor/runsc/specutils"
 )
@@ -31,6 +34,10 @@ var (
 	LoaderContainerName = field[string](loader, "root.containerName")
 	LoaderMountHints    = field[*sentryapi.PodMountHints](loader, "mountHints")
 	LoaderController    = opaque(loader, "ctrl", "*controller")
+
+	ControlCalls = field[atomic.Pointer[urpc.Server]]("pkg/control/server.Server", "server")
+	CallsMu      = field[sync.Mutex]("pkg/urpc.Server", "mu")
+	CallsByName  = opaque("pkg/urpc.Server", "methods", "map[string]registeredMethod")
 
 	ControllerServer   = field[*server.Server]("runsc/boot.controller", "srv")
 	ControllerManager  = opaque("runsc/boot.controller", "manager", "*containerManager")

@@ -31,6 +31,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
@@ -109,7 +110,8 @@ func (b *booter) run() (unix.WaitStatus, error) {
 
 // prepareGuest completes a kernel that is created or loaded, before any task runs.
 func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *mapped.Restore) error {
-	memory, err := mapped.Begin(kernelOf(l), managerOf(l), restore)
+	b.watch.Records = packed.Begin(kernelOf(l), func(err error) { b.watch.ReportDisk(kernelOf(l), err) })
+	memory, err := mapped.Begin(kernelOf(l), replaceSaves(l, b.watch.Records), restore)
 	if err != nil {
 		return err
 	}
@@ -128,12 +130,14 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	for _, hint := range (*private.LoaderMountHints.Of(l)).Mounts {
 		shared[hint.Mount.Source] = hint.Share.String() == sentryproto.SharedMount
 	}
-	if spec.Annotations[sentryproto.LoadOnlyAnnotation] != "" {
+	if isLoadOnly(spec) {
 		kernelOf(l).Pause() // never undone
 		return nil
 	}
 	return mounts.Begin(kernelOf(l), shared)
 }
+
+func isLoadOnly(spec *specs.Spec) bool { return spec.Annotations[sentryproto.LoadOnlyAnnotation] != "" }
 
 // awaitStart reports that the sentry is ready and waits for the start signal. A prestarted sentry receives its assignment in between.
 func (b *booter) awaitStart(l *runscboot.Loader, args *runscboot.Args) error {
@@ -146,6 +150,7 @@ func (b *booter) awaitStart(l *runscboot.Loader, args *runscboot.Args) error {
 			return err
 		}
 	}
+	mounts.SetLoadOnly(isLoadOnly(args.Spec))
 	if err := signalReady(b.Ready); err != nil {
 		return err
 	}
@@ -155,6 +160,7 @@ func (b *booter) awaitStart(l *runscboot.Loader, args *runscboot.Args) error {
 		if err != nil {
 			return err
 		}
+		mounts.SetLoadOnly(isLoadOnly(o.Spec))
 		b.watch.Resize(o.MemoryBytes, o.GroupBytes)
 		b.garbage.PutOff() // the first delay may have expired
 		b.cmdline.rename(args.ID, o.ID)

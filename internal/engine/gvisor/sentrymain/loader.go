@@ -6,7 +6,6 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
@@ -19,8 +18,8 @@ func controlServer(l *runscboot.Loader) *server.Server {
 }
 
 // managerOf returns the object that serves gVisor's own control calls.
-func managerOf(l *runscboot.Loader) mapped.Checkpointer {
-	return private.ControllerManager.Get(private.LoaderController.Get(l)).(mapped.Checkpointer) //nolint:errcheck // every start would fail
+func managerOf(l *runscboot.Loader) saver {
+	return private.ControllerManager.Get(private.LoaderController.Get(l)).(saver) //nolint:errcheck // every start would fail
 }
 
 // restoredMemory returns the memory file that a restore in flight has created.

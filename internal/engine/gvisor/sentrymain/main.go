@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
@@ -65,6 +66,7 @@ func runSentry() (unix.WaitStatus, error) {
 	jobs.Install()
 	pty.Install()
 	mapped.Install()
+	packed.Install()
 	mounts.Install()
 	b.watch.GuardMetadata() // after mounts.Install, which replaces open
 	b.watch.Disk.Install()

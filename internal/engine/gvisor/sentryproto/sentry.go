@@ -6,6 +6,8 @@ package sentryproto
 import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"gvisor.dev/gvisor/runsc/specutils"
+
+	"github.com/cloister-dev/cloister/internal/engine"
 )
 
 const (
@@ -13,6 +15,8 @@ const (
 	SentryName = "runsc-sandbox"
 	// CallIsPaused is the control call that reports whether the kernel is paused.
 	CallIsPaused = "Pauses.IsPaused"
+	// CallRecords is the control call that returns Records. Sentries before 0.4 lack it.
+	CallRecords = "containerManager.Records"
 	// SharedMount is the value of gVisor's mount hint for a directory that others may change.
 	SharedMount = "shared"
 	// LoadOnlyAnnotation tells a sentry to load its checkpoint and never run the guest.
@@ -71,4 +75,17 @@ func OneLine(raw []byte) string {
 		}
 	}
 	return string(out)
+}
+
+// Records describes the packed directories of a guest's disk.
+type Records struct {
+	Format int `json:"format"`
+	// HeapBytes estimates how much the sentry grows when it unpacks all of them.
+	HeapBytes int64 `json:"heap_bytes"`
+}
+
+// Notice is a line in the FIFO from the sentry to the daemon. It reports an OOM kill or a problem of the guest's disk.
+type Notice struct {
+	engine.Killed
+	Disk string `json:"disk,omitempty"`
 }

@@ -14,6 +14,10 @@ import (
 // manyFiles creates empty files below a directory, 1,000 in each subdirectory. It returns their number and the first error.
 func manyFiles(args []string) string {
 	want, _ := strconv.Atoi(args[1])
+	kind := uint32(syscall.S_IFREG)
+	if slices.Contains(args, "fifo") {
+		kind = syscall.S_IFIFO
+	}
 	_ = syscall.Mkdir(args[0], 0o755)
 	for i := range want {
 		dir := fmt.Sprint(args[0], "/", i/1000)
@@ -22,7 +26,7 @@ func manyFiles(args []string) string {
 				return fmt.Sprint(i, " ", err)
 			}
 		}
-		if err := syscall.Mknod(fmt.Sprint(dir, "/file-", i%1000, ".js"), syscall.S_IFREG|0o644, 0); err != nil {
+		if err := syscall.Mknod(fmt.Sprint(dir, "/file-", i%1000, ".js"), kind|0o644, 0); err != nil {
 			return fmt.Sprint(i, " ", err)
 		}
 	}

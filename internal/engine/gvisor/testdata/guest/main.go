@@ -99,6 +99,8 @@ func answer(cmd, arg string) string {
 			return "error: " + err.Error()
 		}
 		return string(b)
+	case "model":
+		return model(strings.Fields(arg))
 	case "cpus":
 		return strconv.Itoa(runtime.NumCPU())
 	case "host":
