@@ -42,6 +42,7 @@ func Tiers() []Tier {
 		{"loaded", "pause, resume and fork Python with 200 MiB of data that changes little", (*bench).loaded},
 		{"large", "pause and resume the same with 1 GiB", (*bench).large},
 		{"disk", "pause, resume and fork with 1 GiB written to the disk", (*bench).disk},
+		{"turns", "pause, snapshot and fork a project with many files, in turn with an empty sandbox", (*bench).turns},
 		{"work", "run git, tar, compilers and Python in a sandbox, in turn with the host", (*bench).work},
 		{"idle", "memory and CPU time of idle sandboxes and the daemon (on its host only)", (*bench).idle},
 	}
@@ -81,6 +82,8 @@ type Config struct {
 	Samples int
 	// Parallel and Idle are the numbers of sandboxes in the parallel and idle tiers.
 	Parallel, Idle int
+	// Files is the number of files in the turns tier.
+	Files int
 	// FileBytes is the file size in the transfer tier.
 	FileBytes int64
 	// DataDir and DaemonPID identify the daemon, and are used only if Conn is local. A PID of 0 means unknown.

@@ -36,8 +36,8 @@ func Command(a *command.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if cfg.Samples < 1 || cfg.Parallel < 1 || cfg.Idle < 1 || mib < 1 {
-				return &command.UsageError{Err: errors.New("--count, --parallel, --sandboxes and --mib must be at least 1")}
+			if cfg.Samples < 1 || cfg.Parallel < 1 || cfg.Idle < 1 || cfg.Files < 1 || mib < 1 {
+				return &command.UsageError{Err: errors.New("--count, --parallel, --sandboxes, --files and --mib must be at least 1")}
 			}
 			if cfg.Conn, err = a.Target.Connect(); err != nil {
 				return err
@@ -61,6 +61,7 @@ func Command(a *command.App) *cobra.Command {
 	f.IntVar(&cfg.Samples, "count", 30, "take `N` samples per sequential tier")
 	f.IntVar(&cfg.Parallel, "parallel", 50, "create `N` sandboxes concurrently in the parallel tier")
 	f.IntVar(&cfg.Idle, "sandboxes", 100, "create `N` sandboxes in the idle tier")
+	f.IntVar(&cfg.Files, "files", 32000, "create `N` files in the turns tier")
 	f.Int64Var(&mib, "mib", 100, "file size in `MiB` for the transfer tier")
 	f.StringVarP(&cfg.Template, "template", "t", "base", "`name` of the template to measure")
 	return c

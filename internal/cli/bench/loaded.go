@@ -85,19 +85,26 @@ func (b *bench) askPython(ctx context.Context, g *clientconn.Guest) error {
 func (b *bench) forkLoaded(ctx context.Context, g *clientconn.Guest) ([]Series, error) {
 	forks, memory := Series{Name: fmt.Sprintf("fork of %d", forkCount), Unit: "ms"}, Series{Name: "memory per clone (PSS)", Unit: "MiB"}
 	for range b.rounds() {
-		created, took, err := b.forkMany(ctx, g.Sandbox.ID, forkCount)
-		if err == nil && b.Conn.Local {
-			retry.Wait(ctx, settleTime)
-			var procs map[string]processGroup
-			procs, err = sandboxProcesses(b.DataDir)
-			for _, s := range created {
-				memory.Samples = append(memory.Samples, float64(procs[s.ID].pss())/(1<<20))
-			}
-		}
-		if b.killAll(ctx, created); err != nil {
+		took, each, err := b.forkAndWeigh(ctx, g, forkCount)
+		if err != nil {
 			return nil, err
 		}
-		forks.Samples = append(forks.Samples, ms(took))
+		forks.Samples, memory.Samples = append(forks.Samples, ms(took)), append(memory.Samples, each...)
 	}
 	return []Series{forks, memory}, nil
+}
+
+// forkAndWeigh times a fork and kills the clones. On the daemon's host, it also returns the memory of each in MiB.
+func (b *bench) forkAndWeigh(ctx context.Context, g *clientconn.Guest, count int) (took time.Duration, memory []float64, err error) {
+	created, took, err := b.forkMany(ctx, g.Sandbox.ID, count)
+	defer b.killAll(ctx, created)
+	if err != nil || !b.Conn.Local {
+		return took, nil, err
+	}
+	retry.Wait(ctx, settleTime)
+	procs, err := sandboxProcesses(b.DataDir)
+	for _, s := range created {
+		memory = append(memory, float64(procs[s.ID].pss())/(1<<20))
+	}
+	return took, memory, err
 }

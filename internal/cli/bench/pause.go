@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -62,7 +63,7 @@ func (b *bench) createSized(ctx context.Context, r client.Resources) (*clientcon
 
 // createAndConnect creates a sandbox and connects to it.
 func (b *bench) createAndConnect(ctx context.Context, in client.CreateSandboxRequest) (*clientconn.Guest, error) {
-	in.Template, in.TimeoutSeconds = b.Template, 1800
+	in.Template, in.TimeoutSeconds = cmp.Or(in.Template, b.Template), 1800
 	s, _, err := timeUncanceled(ctx, func(ctx context.Context) (client.Sandbox, error) {
 		created, err := b.Conn.API.CreateSandbox(ctx, in)
 		if err != nil {
