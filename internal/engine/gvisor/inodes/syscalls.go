@@ -1,6 +1,9 @@
 package inodes
 
 import (
+	"strconv"
+	"strings"
+
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/fspath"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
@@ -17,16 +20,17 @@ type target struct {
 	follow bool
 }
 
-// Install wraps the system calls that make the overlay copy a file. It must precede the creation of the kernel.
+// Install wraps the system calls that make the overlay copy a file, and those that report attributes. It must precede the creation of the kernel.
 func (d *Disk) Install() {
 	type args = arch.SyscallArguments
+	d.installStat()
 	compat.WrapNamed(d.afterOpen, "open", "openat", "openat2", "creat")
 	d.wrap(func(a args) target { return target{dirfd: a[0].Int()} }, "fchmod", "fchown", "fsetxattr", "fremovexattr")
 	d.wrap(func(a args) target { return target{linux.AT_FDCWD, a[0], true} }, "chmod", "chown", "truncate", "utime", "utimes", "setxattr", "removexattr")
 	d.wrap(func(a args) target { return target{linux.AT_FDCWD, a[0], false} }, "lchown", "link", "rename", "lsetxattr", "lremovexattr")
 	d.wrap(func(a args) target { return target{a[0].Int(), a[1], true} }, "fchmodat", "futimesat")
 	d.wrap(func(a args) target { return target{a[0].Int(), a[1], false} }, "renameat", "renameat2")
-	d.wrap(func(a args) target { return target{a[0].Int(), a[1], a[3].Int()&linux.AT_SYMLINK_NOFOLLOW == 0} }, "utimensat")
+	d.wrap(func(a args) target { return target{a[0].Int(), a[1], a[3].Int()&linux.AT_SYMLINK_NOFOLLOW == 0} }, "utimensat", "fchmodat2")
 	d.wrap(func(a args) target { return target{a[0].Int(), a[1], a[4].Int()&linux.AT_SYMLINK_NOFOLLOW == 0} }, "fchownat")
 	d.wrap(func(a args) target { return target{a[0].Int(), a[1], a[4].Int()&linux.AT_SYMLINK_FOLLOW != 0} }, "linkat")
 }
@@ -49,8 +53,11 @@ func (d *Disk) afterOpen(call kernel.SyscallFn) kernel.SyscallFn {
 func (d *Disk) wrap(targetOf func(arch.SyscallArguments) target, names ...string) {
 	compat.WrapNamed(func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-			if file := d.find(t, targetOf(args)); file.Ok() {
+			what := targetOf(args)
+			updateDeleted(t, what.dirfd)
+			if file := d.find(t, what); file.Ok() {
 				defer file.DecRef(t)
+				defer updateLinks(file)
 				defer d.retain(t, file)
 			}
 			return call(t, n, args)
@@ -63,6 +70,11 @@ func (d *Disk) find(t *kernel.Task, what target) (file vfs.VirtualDentry) {
 	var path string
 	if what.path.Value != 0 {
 		path, _ = t.CopyInString(what.path.Pointer(), linux.PATH_MAX) // the call reports the error
+	}
+	if number, ok := strings.CutPrefix(path, "/proc/self/fd/"); ok && what.follow { // as in the C library's lchmod
+		if fd, err := strconv.ParseInt(number, 10, 32); err == nil {
+			what.dirfd, path = int32(fd), ""
+		}
 	}
 	start := compat.LookupStart(t, what.dirfd, path)
 	if path == "" || !start.Ok() {

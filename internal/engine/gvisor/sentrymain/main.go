@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/filedata"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/jobs"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
@@ -67,6 +68,7 @@ func runSentry() (unix.WaitStatus, error) {
 	pty.Install()
 	mapped.Install()
 	packed.Install()
+	filedata.Install()
 	mounts.Install()
 	b.watch.GuardMetadata() // after mounts.Install, which replaces open
 	b.watch.Disk.Install()

@@ -44,6 +44,8 @@ func main() {
 		kept = append(kept, alloc("12582912"))
 		fmt.Println()
 		rest()
+	case "store": // ending path
+		storeAndEnd(os.Args[2], os.Args[3])
 	case "getxattr":
 		getxattr(arg)
 	case "signal":
@@ -260,6 +262,8 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(deleteWatched(how, path))
 	case "change-file": // path
 		return fmt.Sprint(changeFile(arg))
+	case "disk": // check path
+		return fmt.Sprint(checkDisk(strings.Fields(arg)))
 	case "check-numbers":
 		return fmt.Sprint(checkNumbers())
 	case "pages":
