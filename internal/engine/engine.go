@@ -9,6 +9,7 @@ package engine
 import (
 	"context"
 	"io"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -75,6 +76,13 @@ type Mounter interface {
 	// Mount returns once the guest sees the directory. Restoring a later checkpoint of the guest requires this mount too.
 	// Errors: ErrInvalid for an invalid mount, ErrNotFound if the guest is not running, ErrConflict if the path already has a mount.
 	Mount(ctx context.Context, id types.SandboxID, m Mount) error
+}
+
+// Addresser is an Engine whose guests can have an address outside the subnet of their gateway.
+type Addresser interface {
+	// SetAddress replaces the address of a running guest, which ends its connections to other hosts.
+	// Errors: ErrNotFound; ErrUnsupported if this guest can get another address only at its start.
+	SetAddress(ctx context.Context, id types.SandboxID, address netip.Addr) error
 }
 
 // Extractor is an Engine that can convert a memory checkpoint into a files-only checkpoint.

@@ -91,3 +91,26 @@ func sleepsAndWakes(t *testing.T, c *harness.Cluster, peers ...client.Sandbox) {
 		}
 	}
 }
+
+// announcesAddress checks that each way in which a program finds its own address yields the one at which a peer reaches it.
+func announcesAddress(t *testing.T, c *harness.Cluster, s, peer client.Sandbox) {
+	t.Helper()
+	want := strings.Repeat(s.NetworkAddress+" ", 4)
+	if got, err := ask(t.Context(), c.Server, s.ID, "/addresses?peer="+peer.NetworkAddress); err != nil || strings.TrimSpace(got)+" " != want {
+		t.Errorf("addresses of eth0, the host name, the DNS name and a socket: got %q, %v; want %q", got, err, want)
+	}
+	c.Wait("a response at that address", func(ctx context.Context) bool { _, ok := fetch(ctx, c, peer.ID, s.NetworkAddress); return ok })
+}
+
+// forkHasOwnAddress requires the listeners of bindsOwnName.
+func forkHasOwnAddress(t *testing.T, c *harness.Cluster, db, peer client.Sandbox) {
+	t.Helper()
+	out, _ := c.Server.CLI(t.Context(), "sandbox", "fork", db.ID)
+	fork, err := c.Client().GetSandbox(t.Context(), strings.TrimSpace(out))
+	if err != nil || fork.NetworkAddress == db.NetworkAddress {
+		t.Fatalf("fork %s has the address %s: %v", out, fork.NetworkAddress, err)
+	}
+	defer func() { _ = c.Client().KillSandbox(t.Context(), fork.ID) }()
+	announcesAddress(t, c, fork, peer)
+	execIn(t, c, peer.ID, getOK(fork.NetworkAddress, "9001"))
+}

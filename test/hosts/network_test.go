@@ -104,7 +104,9 @@ func TestNetwork(t *testing.T) {
 		})
 		c.Wait("a response with the restored rules", func(ctx context.Context) bool { _, ok := fetch(ctx, c, far.ID, host); return ok })
 	})
+	t.Run("own address", func(t *testing.T) { announcesAddress(t, c, db, near) })
 	t.Run("own name", func(t *testing.T) { bindsOwnName(t, c, db, far) })
+	t.Run("fork", func(t *testing.T) { forkHasOwnAddress(t, c, db, far) })
 	t.Run("sleep", func(t *testing.T) { sleepsAndWakes(t, c, near, far) })
 	t.Run("kept", func(t *testing.T) { keepsAddress(t, c, db, far) })
 	t.Run("shown", func(t *testing.T) {
@@ -154,6 +156,7 @@ func keepsAddress(t *testing.T, c *harness.Cluster, db, peer client.Sandbox) {
 		t.Fatalf("resumed with the address %s, %v; want %s", got.NetworkAddress, err, db.NetworkAddress)
 	}
 	c.Wait("a response after the resume", func(ctx context.Context) bool { _, ok := fetch(ctx, c, peer.ID, db.NetworkAddress); return ok })
+	announcesAddress(t, c, db, peer)
 	if out, code := c.Server.CLI(t.Context(), "node", "drain", c.Nodes[0].Name); code != 0 {
 		t.Fatalf("drain: exit code %d, %s", code, out)
 	}
@@ -162,6 +165,7 @@ func keepsAddress(t *testing.T, c *harness.Cluster, db, peer client.Sandbox) {
 		t.Fatalf("moved to node %s with the address %s, %v; want %s on a node other than %s", got.NodeID, got.NetworkAddress, err, db.NetworkAddress, db.NodeID)
 	}
 	c.Wait("a response after the move", func(ctx context.Context) bool { _, ok := fetch(ctx, c, peer.ID, db.NetworkAddress); return ok })
+	announcesAddress(t, c, db, peer)
 }
 
 // TestNetworkRelay partitions two nodes from each other but not from the server. The server must relay their sandboxes' traffic until the

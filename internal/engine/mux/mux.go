@@ -18,6 +18,7 @@ type Main interface {
 	engine.Engine
 	engine.Prestarter
 	engine.Mounter
+	engine.Addresser
 	engine.LockHolder
 	engine.Chowner
 	engine.Extractor

@@ -16,6 +16,7 @@ type first struct {
 	*fake.Engine
 	engine.Prestarter
 	engine.LockHolder
+	engine.Addresser
 	engine.Chowner
 	engine.Extractor
 	engine.Versioner

@@ -1,6 +1,12 @@
 package agent
 
-import "github.com/cloister-dev/cloister/internal/core/types"
+import (
+	"context"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+)
 
 // address assigns an unused overlay address to a sandbox that joins a network. The address of a stopped sandbox stays reserved until a
 // server acknowledges the stop, because peers could otherwise mistake the new sandbox for the old one.
@@ -31,4 +37,26 @@ func (in *instance) address(acknowledged int64) string {
 		return ""
 	}
 	return in.rec.Address
+}
+
+// aliases reports whether a sandbox's guest gets its overlay address on eth0.
+func (gs *guests) aliases(r *journal.Record) bool {
+	_, ok := gs.engine.(engine.Addresser)
+	return ok && r.Address != ""
+}
+
+// aliasWarm gives a warm guest the overlay address of the sandbox that has claimed it.
+//
+// Preconditions: the caller holds in.op.
+func (gs *guests) aliasWarm(ctx context.Context, in *instance, r *journal.Record) error {
+	e, ok := gs.engine.(engine.Addresser)
+	if !ok || !r.Network.Aliased {
+		return nil
+	}
+	in.dropGuest() // it leads to the previous address
+	policy := policyOf(r)
+	if err := e.SetAddress(ctx, in.id, policy.Member.Address); err != nil {
+		return err
+	}
+	return gs.network.SetPolicy(ctx, in.id, policy)
 }

@@ -155,6 +155,7 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 		if errors.Is(err, errdefs.ErrInvalid) {
 			return nil, pathWarm, plainMountError(err)
 		}
+		usesWarm = !errors.Is(err, errdefs.ErrUnsupported) // the pool's other sandboxes would fail too
 	}
 	in, err := cr.coldStart(ctx, o)
 	return in, pathCold, plainMountError(err)
@@ -170,7 +171,7 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	}
 	r := in.record()
 	o.fill(&r)
-	r.Warm = false
+	r.Warm, r.Network.Aliased = false, cr.guests.aliases(&r)
 	if err := cr.put(ctx, in, r); err != nil {
 		return err
 	}
@@ -178,6 +179,9 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, cr.cfg.ClaimTimeout)
 	defer cancel()
+	if err := cr.guests.aliasWarm(ctx, in, &r); err != nil {
+		return err
+	}
 	side, sideCtx := errgroup.WithContext(ctx) // initializing the guest agent depends on neither the network policy nor the volumes
 	side.Go(func() error { return cr.guests.network.SetPolicy(ctx, in.id, policyOf(&r)) })
 	side.Go(func() error { return cr.guests.mountVolumes(sideCtx, in) })

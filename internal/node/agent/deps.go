@@ -75,7 +75,7 @@ type checkpoints interface {
 }
 
 func fromAttachment(a *guestnet.Attachment) journal.Network {
-	return journal.Network{NetNS: a.NetNS, Link: a.Link, GuestAddr: a.GuestAddr, Gateway: a.Gateway}
+	return journal.Network{NetNS: a.NetNS, Link: a.Link, GuestAddr: a.GuestAddr, Gateway: a.Gateway, Aliased: a.Aliased}
 }
 
 func toAttachment(id types.SandboxID, n *journal.Network) guestnet.Attachment {
@@ -85,5 +85,5 @@ func toAttachment(id types.SandboxID, n *journal.Network) guestnet.Attachment {
 // policyOf returns the policy with which a guest starts or continues. That of a warm sandbox allows nothing, because it has no rules yet.
 func policyOf(r *journal.Record) guestnet.Policy {
 	member, _ := r.Membership()
-	return guestnet.Policy{AllowInternet: r.AllowInternet, Rules: r.Egress, Member: member}
+	return guestnet.Policy{AllowInternet: r.AllowInternet, Rules: r.Egress, Member: member, Aliased: r.Network.Aliased}
 }

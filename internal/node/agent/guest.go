@@ -257,7 +257,9 @@ func (gs *guests) settingsFor(r *journal.Record) (b initBody, known string, err 
 	} else {
 		b.Hostname, b.SandboxID, b.TemplateID = "", "", ""
 	}
-	if r.Address != "" { // peers must reach a server that binds to the host name
+	if r.Network.Aliased { // peers must reach a server that binds to the host name
+		b.Hosts = map[string]string{string(r.ID): r.Address}
+	} else if r.Address != "" {
 		b.Hosts = map[string]string{string(r.ID): r.Network.GuestAddr.String()}
 	}
 	if r.Egress.Injects() {

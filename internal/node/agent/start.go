@@ -131,12 +131,13 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 		return fmt.Errorf("image of sandbox %s: %w", in.id, err)
 	}
 	policy := policyOf(&r)
-	policy.Starting = policy.Member.Address.IsValid()
+	policy.Starting, policy.Aliased = policy.Member.Address.IsValid(), gs.aliases(&r)
 	att, err := gs.network.Acquire(ctx, in.id, policy)
 	if err != nil {
 		return err
 	}
-	in.setNetwork(fromAttachment(&att))
+	r.Network = fromAttachment(&att)
+	in.setNetwork(r.Network)
 	in.markLaunched()
 	if err := context.Cause(ctx); err != nil {
 		return err

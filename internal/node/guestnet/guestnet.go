@@ -56,6 +56,8 @@ type Policy struct {
 	// Starting drops new connections from the network, so that clients retransmit. Until the engine has taken over the link,
 	// the namespace's kernel would refuse them.
 	Starting bool
+	// Aliased means that the guest has Member.Address on eth0. Acquire assigns it; before SetPolicy, the engine must.
+	Aliased bool
 }
 
 // Attachment is the network of one sandbox.
@@ -69,6 +71,8 @@ type Attachment struct {
 	GuestAddr netip.Addr `json:"guest_addr"`
 	// Gateway is the host's address on the link, from which it dials the guest.
 	Gateway netip.Addr `json:"gateway"`
+	// Aliased means that Acquire has applied Policy.Aliased, which requires the overlay.
+	Aliased bool `json:"aliased,omitempty"`
 }
 
 // Usage counts the networks of a node.
@@ -206,6 +210,9 @@ func (m *Manager) Acquire(ctx context.Context, id types.SandboxID, p Policy) (At
 	if s == nil {
 		s, err = m.make(ctx)
 	}
+	if p.Aliased = p.alias().IsValid() && m.fw.hasOverlay(); err == nil && p.Aliased {
+		err = m.wire.assignAlias(s, p.alias())
+	}
 	if err == nil {
 		err = m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), p))
 	}
@@ -222,7 +229,9 @@ func (m *Manager) Acquire(ctx context.Context, id types.SandboxID, p Policy) (At
 	if err != nil {
 		return Attachment{}, errors.Join(fmt.Errorf("create the network of sandbox %s: %w", id, err), m.discard(s))
 	}
-	return m.describe(id, s), nil
+	a := m.describe(id, s)
+	a.Aliased = p.Aliased
+	return a, nil
 }
 
 // reserve registers the sandbox and takes a network from the pool, if there is one.
@@ -308,7 +317,7 @@ func (m *Manager) SetPolicy(_ context.Context, id types.SandboxID, p Policy) err
 	if s == nil {
 		return errdefs.NotFoundf("sandbox %s has no network", id)
 	}
-	if err := m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), p)); err != nil {
+	if err := errors.Join(m.wire.reachAlias(s.index, p.alias()), m.fw.put(m.plan.link(s.index), newPermit(m.plan.guest(s.index), p))); err != nil {
 		return fmt.Errorf("set network policy of sandbox %s: %w", id, err)
 	}
 	if p.Rules != nil {

@@ -88,13 +88,14 @@ type memberState struct {
 	network string
 	guest   netip.Addr // invalid for one on another node
 	asleep  bool       // it is paused or starting, and takes no new connections
+	aliased bool
 }
 
 // desiredMember returns the desired state of an address. A local sandbox takes precedence over the server's view. The caller holds mu.
 func (f *firewall) desiredMember(a netip.Addr) (memberState, bool) {
 	if link, here := f.localMembers[a]; here {
 		p := f.permits[link]
-		return memberState{p.Member.NetworkKey(), p.guest, p.Starting}, true
+		return memberState{p.Member.NetworkKey(), p.guest, p.Starting, p.Aliased}, true
 	}
 	if network, known := f.remoteMembers[a]; known {
 		return memberState{network: network}, true
@@ -179,6 +180,9 @@ func (f *firewall) memberElements(a netip.Addr, p memberState) map[*nftables.Set
 	}
 	if p.asleep {
 		out[s.asleep] = []nftables.SetElement{{Key: a.AsSlice()}}
+	}
+	if p.aliased {
+		out[s.aliases] = []nftables.SetElement{{Key: p.guest.AsSlice(), Val: a.AsSlice()}}
 	}
 	if p.guest.IsValid() {
 		out[s.groups] = append(out[s.groups], nftables.SetElement{Key: p.guest.AsSlice(), Val: group})

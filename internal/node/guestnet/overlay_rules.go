@@ -19,13 +19,14 @@ const (
 	setMembers = "members" // address . network number: what may be reached from a network
 	setInward  = "inward"  // overlay address -> address of the guest's link
 	setOutward = "outward" // the reverse mapping
+	setAliases = "aliases" // the same, for guests that have the overlay address on eth0
 	setAsleep  = "asleep"  // members that are paused or starting
 	setWanted  = "wanted"  // those of them that a member has tried to connect to
 	setUsed    = "used"    // guests' addresses, each with the time of the last packet from a client in its network
 )
 
 // overlaySets are the definitions of the overlay's sets.
-type overlaySets struct{ groups, members, inward, outward, asleep, wanted, used *nftables.Set }
+type overlaySets struct{ groups, members, inward, outward, aliases, asleep, wanted, used *nftables.Set }
 
 func (r ruleSet) overlaySets() overlaySets {
 	t, addr := r.tableRef(), nftables.TypeIPAddr
@@ -34,6 +35,7 @@ func (r ruleSet) overlaySets() overlaySets {
 		members: &nftables.Set{Table: t, Name: setMembers, KeyType: nftables.MustConcatSetType(addr, nftables.TypeClassID)},
 		inward:  &nftables.Set{Table: t, Name: setInward, IsMap: true, KeyType: addr, DataType: addr},
 		outward: &nftables.Set{Table: t, Name: setOutward, IsMap: true, KeyType: addr, DataType: addr},
+		aliases: &nftables.Set{Table: t, Name: setAliases, IsMap: true, KeyType: addr, DataType: addr},
 		asleep:  &nftables.Set{Table: t, Name: setAsleep, KeyType: addr},
 		wanted:  &nftables.Set{Table: t, Name: setWanted, KeyType: addr, Dynamic: true, Size: maxRecorded},
 		used:    &nftables.Set{Table: t, Name: setUsed, KeyType: addr, Dynamic: true, Size: maxRecorded, HasTimeout: true, Timeout: useRetention},

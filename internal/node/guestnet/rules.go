@@ -97,7 +97,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 	if r.overlay.Range.IsValid() {
 		s := r.overlaySets()
 		openings, shown := r.exposureSets()
-		for _, set := range []*nftables.Set{s.groups, s.members, s.inward, s.outward, s.asleep, s.wanted, s.used, openings, shown} {
+		for _, set := range []*nftables.Set{s.groups, s.members, s.inward, s.outward, s.aliases, s.asleep, s.wanted, s.used, openings, shown} {
 			out[set] = nil
 		}
 	}
@@ -110,7 +110,7 @@ func (r ruleSet) chains() []chain {
 	established := ctState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
 	overlay, first := r.overlayRules(), slices.Concat(r.markChains(), r.egressChains(), r.inward())
 	if r.overlay.Range.IsValid() {
-		first = append(first, r.toTunnel(), r.useChain())
+		first = slices.Concat(first, []chain{r.toTunnel(), r.useChain()}, r.aliasChains())
 	}
 	if r.exposed() {
 		outward, outside := r.hostRules()

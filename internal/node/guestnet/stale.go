@@ -84,7 +84,7 @@ func (m *Manager) resetStale(ctx context.Context) {
 		}
 		for index, flows := range byGuest {
 			probes.Go(func() {
-				if err := m.wire.probe(ctx, index, flows); err != nil && ctx.Err() == nil {
+				if err := m.wire.probe(ctx, index, m.fw.onLink(m.plan.link(index), flows)); err != nil && ctx.Err() == nil {
 					m.log.DebugContext(ctx, "stale connections not reset", slog.String("link", m.plan.link(index)), slog.Any("err", err))
 				}
 			})

@@ -73,6 +73,8 @@ type Network struct {
 	Link      string     `json:"link,omitempty"`
 	GuestAddr netip.Addr `json:"guest_addr,omitzero"`
 	Gateway   netip.Addr `json:"gateway,omitzero"`
+	// Aliased means that the guest has its overlay address on eth0, in place of GuestAddr.
+	Aliased bool `json:"aliased,omitempty"`
 }
 
 // Ending is the final state that a stopping sandbox will get.

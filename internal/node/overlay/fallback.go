@@ -50,6 +50,7 @@ type entry struct {
 	Guest    netip.Addr          `json:"guest"`
 	Member   types.NetworkMember `json:"member"`
 	Internet bool                `json:"internet"`
+	Aliased  bool                `json:"aliased,omitempty"`
 	Rules    *types.EgressRules  `json:"rules,omitempty"`
 }
 
@@ -60,7 +61,7 @@ func (n *Node) snapshotDNS() dnsSnapshot {
 	b := dnsSnapshot{Resolvers: n.cfg.Resolvers, Within: n.within, Linked: n.linked}
 	for _, a := range n.links {
 		if a.member.Address.IsValid() {
-			b.Here = append(b.Here, entry{Guest: a.guest, Member: a.member, Internet: a.internet, Rules: a.rules.Rules()})
+			b.Here = append(b.Here, entry{Guest: a.guest, Member: a.member, Internet: a.internet, Aliased: a.aliased, Rules: a.rules.Rules()})
 		}
 	}
 	for _, all := range n.remote {
@@ -79,7 +80,7 @@ func (b *dnsSnapshot) node() *Node {
 		remote: byNetwork(b.Away), named: byNetwork(b.Named), linked: b.Linked,
 	}
 	for _, e := range b.Here {
-		n.links[e.Member.ID] = attached{guest: e.Guest, member: e.Member, internet: e.Internet, rules: policy.New(e.Rules)}
+		n.links[e.Member.ID] = attached{guest: e.Guest, member: e.Member, internet: e.Internet, aliased: e.Aliased, rules: policy.New(e.Rules)}
 		n.byLinkAddr[e.Guest] = e.Member.ID
 	}
 	return n

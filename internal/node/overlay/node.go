@@ -94,6 +94,7 @@ type attached struct {
 	guest    netip.Addr
 	member   types.NetworkMember
 	internet bool
+	aliased  bool // see guestnet.Policy
 	// rules decide instead of internet, unless they are nil.
 	rules *policy.Policy
 }
@@ -315,7 +316,7 @@ func (n *Node) Release(ctx context.Context, id types.SandboxID) error {
 }
 
 func (n *Node) attach(id types.SandboxID, guest netip.Addr, p guestnet.Policy) {
-	a := attached{guest: guest, member: p.Member, internet: p.AllowInternet}
+	a := attached{guest: guest, member: p.Member, internet: p.AllowInternet, aliased: p.Aliased}
 	if p.Rules != nil && p.Member.Address.IsValid() {
 		a.rules = policy.New(p.Rules)
 	}

@@ -159,8 +159,11 @@ func (r *resolver) own(client *attached, q *dns.Msg) *dns.Msg {
 	first := int(q.Id) % len(found) // query IDs are random, and clients use the first record
 	found, ttl := slices.Concat(found[first:], found[:first]), uint32(nameTTL)
 	if i := slices.Index(found, who.Address); i >= 0 && !types.VMID(who.ID).Valid() {
-		// A server binds to the first address of its own name. The guest has only its link's address, which changes with a pause.
+		// A server binds to the first address of its own name. That must be the one on eth0, which a pause or a fork can change.
 		found, ttl = slices.Insert(slices.Delete(found, i, i+1), 0, client.guest), 0
+		if client.aliased {
+			found[0] = who.Address
+		}
 	}
 	for _, a := range found {
 		m.Answer = append(m.Answer, &dns.A{Hdr: dns.RR_Header{Name: requested.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: ttl}, A: a.AsSlice()})

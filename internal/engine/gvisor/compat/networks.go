@@ -49,8 +49,8 @@ func savesNetworks(flags func(*kernel.Task, uintptr) uint64) func(kernel.Syscall
 	}
 }
 
-// clone3Flags reads the flags of clone3 from the guest's memory. If they are unreadable, the call itself fails.
-func clone3Flags(t *kernel.Task, at uintptr) uint64 {
+// Clone3Flags reads the flags of clone3 from the guest's memory. If they are unreadable, the call itself fails.
+func Clone3Flags(t *kernel.Task, at uintptr) uint64 {
 	var flags primitive.Uint64
 	if _, err := flags.CopyIn(t, hostarch.Addr(at)); err != nil {
 		return 0

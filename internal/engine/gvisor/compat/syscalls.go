@@ -53,7 +53,7 @@ func correctCalls() {
 		unix.SYS_GETXATTR, unix.SYS_LGETXATTR, unix.SYS_FGETXATTR, unix.SYS_SETXATTR, unix.SYS_LSETXATTR, unix.SYS_FSETXATTR,
 		unix.SYS_LISTXATTR, unix.SYS_LLISTXATTR, unix.SYS_FLISTXATTR, unix.SYS_REMOVEXATTR, unix.SYS_LREMOVEXATTR, unix.SYS_FREMOVEXATTR)
 	wrapCalls(savesNetworks(func(_ *kernel.Task, flags uintptr) uint64 { return uint64(flags) }), unix.SYS_UNSHARE, unix.SYS_CLONE)
-	wrapCalls(savesNetworks(clone3Flags), unix.SYS_CLONE3)
+	wrapCalls(savesNetworks(Clone3Flags), unix.SYS_CLONE3)
 	WrapNamed(pollWithoutFalseErrors, "poll", "ppoll")
 	protectInit()
 	wrapCalls(rejectWatchpoints, unix.SYS_PTRACE)

@@ -121,6 +121,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	compat.ReplaceFilesystems(kernelOf(l), compat.Procfs(), pty.Devpts())
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)
+	controlServer(l).Register(&compat.Uplink{Kernel: kernelOf(l)})
 	b.directories.Kernel = kernelOf(l)
 	controlServer(l).Register(b.directories)
 	controlServer(l).Register(&b.watch.Heap)

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -33,7 +34,7 @@ const MAC = "0e:c1:00:00:00:01"
 // Device is a tap device and the network configuration of its VM.
 type Device struct {
 	File *os.File
-	// Address is the VM's and Gateway is the peer's. Both are zero without a network.
+	// Address is the VM's and Gateway is the other address of its /31, for which the namespace responds to ARP. Both are zero without a network.
 	Address, Gateway netip.Addr
 	MTU              int
 }
@@ -121,6 +122,10 @@ func (d *Device) join(nl *netlink.Handle) error {
 	if err != nil {
 		return fmt.Errorf("find %s: %w", linkName, err)
 	}
+	routes, err := nl.RouteList(link, unix.AF_INET) // they disappear with the address
+	if err != nil {
+		return fmt.Errorf("read the routes of %s: %w", linkName, err)
+	}
 	if err := d.takeAddress(nl, link); err != nil {
 		return err
 	}
@@ -142,6 +147,9 @@ func (d *Device) join(nl *netlink.Handle) error {
 		return fmt.Errorf("set %s up: %w", tapName, err)
 	}
 	gateway, machine := single(d.Gateway), single(d.Address)
+	if i := slices.IndexFunc(routes, func(r netlink.Route) bool { return r.Gw != nil }); i >= 0 {
+		gateway.IP = routes[i].Gw // differs if the address is a /32
+	}
 	out, in := link.Attrs().Index, own.Attrs().Index
 	return errors.Join(
 		nl.RouteReplace(&netlink.Route{LinkIndex: in, Dst: machine, Scope: netlink.SCOPE_LINK}),
@@ -160,7 +168,7 @@ func (d *Device) takeAddress(nl *netlink.Handle, link netlink.Link) error {
 	}
 	for _, a := range all {
 		own, ok := netip.AddrFromSlice(a.IP.To4())
-		if ones, _ := a.Mask.Size(); !ok || ones != linkBits {
+		if ones, _ := a.Mask.Size(); !ok || ones < linkBits {
 			continue
 		}
 		d.Address, d.Gateway = own, own.Prev()
@@ -169,7 +177,7 @@ func (d *Device) takeAddress(nl *netlink.Handle, link netlink.Link) error {
 		}
 		return nl.AddrDel(link, &a)
 	}
-	return errdefs.Invalidf("%s has no point-to-point (/31) address", linkName)
+	return errdefs.Invalidf("%s has no point-to-point (/31 or /32) address", linkName)
 }
 
 func single(a netip.Addr) *net.IPNet { return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)} }

@@ -36,6 +36,7 @@ func main() {
 		text, err := io.ReadAll(io.NewSectionReader(file, 0, 1<<20))
 		_, _ = fmt.Fprintf(w, "%x %q %v %d", crc32.ChecksumIEEE(heap), text, err, asked.Add(1))
 	})
+	http.HandleFunc("GET /addresses", addresses)
 	http.HandleFunc("GET /ok", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	http.HandleFunc("POST /token", func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Header.Get("X-Access-Token")) })
 	http.HandleFunc("POST /echo", func(w http.ResponseWriter, r *http.Request) {
