@@ -55,6 +55,8 @@ type manifest struct {
 	Holder  lockHolder `json:"lock_holder,omitzero"`
 	// OpenFiles are the files in shared directories that the guest was using.
 	OpenFiles []mounts.OpenFile `json:"open_files,omitempty"`
+	// UnlinkedBytes is how much of the state file is the content of deleted files.
+	UnlinkedBytes int64 `json:"unlinked_bytes,omitempty"`
 	// Omitted locates the memory that a stream omits.
 	Omitted bases.Table `json:"omitted,omitzero"`
 	// Files lists the other files of the checkpoint.

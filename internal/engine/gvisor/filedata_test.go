@@ -1,6 +1,11 @@
 package gvisor
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/engine"
+)
 
 func TestMappedWritesAdvanceTimes(t *testing.T) {
 	g := newPageLab(t, newTestEnv(t)).boot(128)
@@ -34,4 +39,16 @@ func TestListingsMatchStat(t *testing.T) {
 	g.want("put /srv/d/file text", "<nil>")
 	g.want("disk listing /srv", "<nil>")
 	g.clone(g.snapshot()).want("disk listing /srv", "<nil>")
+}
+
+func TestMappedWritesAdvanceTimesInVolumes(t *testing.T) {
+	l := newPageLab(t, newTestEnv(t))
+	s := l.spec(t, "serve", fmt.Sprintf(":%d", guestPort))
+	s.Mounts = []engine.Mount{{Dir: t.TempDir(), Path: "/data"}}
+	g := l.start(s)
+	g.want("disk map /data/file", "<nil>")
+	g.want("disk store /data/file", "<nil>")
+	dir := g.snapshot()
+	g.stop()
+	g.clone(dir).want("disk store /data/file", "<nil>")
 }

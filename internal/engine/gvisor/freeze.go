@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/clock"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
@@ -75,6 +76,7 @@ func (e *Engine) thaw(ctx context.Context, g *guest) error {
 	if err := e.recordFreezeState(g, stateUnknown); err != nil {
 		return err
 	}
+	_ = e.call(ctx, g, clock.CallStart, nil) // sentries of earlier releases lack the call
 	if err := e.call(ctx, g, sentryapi.ContMgrResume, nil); err != nil {
 		return err
 	}

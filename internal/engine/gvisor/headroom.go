@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 )
@@ -28,8 +29,10 @@ const (
 	saveFactor = 4
 	// filesDivisor bounds that of a save without memory, as a fraction of the heap. Measured: a quarter.
 	filesDivisor = 2
-	// unlinkedFactor is the same for the deleted files of volumes that are still open. gVisor encodes each byte as a 16-byte value.
-	unlinkedFactor = 20
+	// unlinkedFactor is the same for the deleted files of volumes that are still open. Measured: 5 for a save, and 2 for a restore.
+	unlinkedFactor = 6
+	// firstUnlinkedFactor replaces it for types.FirstGVisor, which encodes each byte as a 16-byte value.
+	firstUnlinkedFactor = 20
 	// loadFactor bounds the memory of a restore, in multiples of the state file's size. Measured: 15.
 	loadFactor = 20
 	// treeFactor is the same for the archive of a checkpoint without memory. Measured: 3.
@@ -105,6 +108,14 @@ func (l *limitLoan) close() {
 	l.lifted, l.unsure, l.releases = false, false, nil
 }
 
+// unlinkedCost bounds the memory in which a version of gVisor saves or restores deleted files of that size.
+func unlinkedCost(version string, bytes int64) int64 {
+	if version == types.FirstGVisor {
+		return bytes * firstUnlinkedFactor
+	}
+	return bytes * unlinkedFactor
+}
+
 // borrowForSave lifts a guest's memory limit. unlinked is the result of mounts.CallUnlinked, and packed the heap that unpacking all
 // files takes. The caller calls done with the result of the save.
 func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKind, unlinked, packed int64) (done func(error), err error) {
@@ -112,7 +123,7 @@ func (e *Engine) borrowForSave(ctx context.Context, g *guest, kind engine.SaveKi
 		e.restoreLimit(ctx, g)
 	}
 	heap := e.cgroups.AnonBytes(g.id) - memwatch.BaseHeap
-	need := heap*saveFactor + unlinked*unlinkedFactor
+	need := heap*saveFactor + unlinkedCost(g.version(), unlinked)
 	if kind != engine.SaveMemory {
 		packed = min(max(packed, 0), memwatch.FileAllowance(g.rec.MemoryBytes)+e.cfg.SentryBytes) // the sentry is not trusted
 		need = packed + (heap+packed)/filesDivisor
@@ -157,7 +168,9 @@ func (s *startOp) loadBytes() int64 {
 	if s.receiver != nil {
 		files = s.receiver.sizes
 	}
-	return files[checkpointfiles.StateFileName].Bytes*loadFactor + files[checkpointfiles.FSCheckpointMultiTarFileName].Bytes*treeFactor
+	state := files[checkpointfiles.StateFileName].Bytes
+	unlinked := min(max(s.from.UnlinkedBytes, 0), state)
+	return (state-unlinked)*loadFactor + unlinkedCost(s.from.Version, unlinked) + files[checkpointfiles.FSCheckpointMultiTarFileName].Bytes*treeFactor
 }
 
 // resumeLoan takes over a lifted limit from a process that died during a save.

@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/clock"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/layer"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
@@ -60,7 +61,8 @@ type saveOp struct {
 	// shared is how much of the files was cloned, not copied, in bytes.
 	shared int64
 	mounts []string // the guest's mount paths
-	// savedAt, holder and openFiles are those of the manifest.
+	// savedAt, holder, unlinked and openFiles are those of the manifest.
+	unlinked  int64
 	openFiles []mounts.OpenFile
 	savedAt   time.Time
 	holder    lockHolder
@@ -119,12 +121,11 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 	if err := s.prepareMemory(ctx); err != nil {
 		return engine.Saved{}, err
 	}
-	var unlinked int64
 	if len(s.mounts) > 0 {
-		_ = s.e.call(ctx, s.g, mounts.CallUnlinked, &unlinked) // a sentry of 0.2 does not know the call
+		_ = s.e.call(ctx, s.g, mounts.CallUnlinked, &s.unlinked) // a sentry of 0.2 does not know the call
 	}
 	_ = s.e.call(ctx, s.g, sentryproto.CallRecords, &s.records) // a sentry without the call has none
-	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind, unlinked, s.records.HeapBytes)
+	done, err := s.e.borrowForSave(ctx, s.g, s.spec.Kind, s.unlinked, s.records.HeapBytes)
 	if err != nil {
 		return engine.Saved{}, err
 	}
@@ -132,6 +133,7 @@ func (s *saveOp) run(ctx context.Context) (engine.Saved, error) {
 	defer s.e.suspendDirCache(ctx, s.g, false)
 	defer done(err) // after the thaw, so that it adds no downtime
 	if err == nil && s.spec.Hold || err != nil && s.wasFrozen {
+		_ = s.e.call(ctx, s.g, clock.CallStop, nil) // sentries of earlier releases lack the call
 		return saved, err
 	}
 	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), thawTimeout)
@@ -314,7 +316,7 @@ func (s *saveOp) complete() (engine.Saved, error) {
 	}
 	m := manifest{
 		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
-		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.diskBytes,
+		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.diskBytes, UnlinkedBytes: s.unlinked,
 		Mounts: s.mounts, SavedAt: s.savedAt, Holder: s.holder, OpenFiles: s.openFiles, Files: map[string]savedFile{},
 	}
 	saved := engine.Saved{SharedBytes: s.shared}

@@ -4,6 +4,8 @@
 // gVisor's overlay has one device for directories, one for the image's files and one for written files. Programs that compare these numbers
 // misbehave: `git clone` rejects its own hard links, and `du -x` skips every file.
 //
+// It also makes hard links, directory listings and block counts agree with the inodes.
+//
 // The package changes only numbers that gVisor saves, so it adds nothing to checkpoints.
 package inodes
 

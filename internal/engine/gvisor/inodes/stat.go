@@ -26,7 +26,9 @@ func (d *Disk) installStat() {
 	const inStat, inStatx = hostarch.Addr(unsafe.Offsetof(linux.Stat{}.Blocks)), hostarch.Addr(unsafe.Offsetof(linux.Statx{}.Blocks))
 	// A symbolic link is small, so its target is never looked up by mistake.
 	d.wrapStat(func(a args) (target, hostarch.Addr) { return target{dirfd: a[0].Int()}, a[1].Pointer() + inStat }, "fstat")
-	d.wrapStat(func(a args) (target, hostarch.Addr) { return target{linux.AT_FDCWD, a[0], true}, a[1].Pointer() + inStat }, "stat", "lstat")
+	d.wrapStat(func(a args) (target, hostarch.Addr) {
+		return target{linux.AT_FDCWD, a[0], true}, a[1].Pointer() + inStat
+	}, "stat", "lstat")
 	d.wrapStat(func(a args) (target, hostarch.Addr) { return target{a[0].Int(), a[1], true}, a[2].Pointer() + inStat }, "fstatat", "newfstatat")
 	d.wrapStat(func(a args) (target, hostarch.Addr) { return target{a[0].Int(), a[1], true}, a[4].Pointer() + inStatx }, "statx")
 	compat.WrapNamed(d.afterList, "getdents64")

@@ -60,6 +60,7 @@ func requestFlush(ctx context.Context, at vfs.VirtualDentry, op lockOp) error {
 // installFlushes makes sync and syncfs cover all of the guest's writes to mounts.
 func installFlushes() {
 	state.Register((*flushedFile)(nil))
+	state.Register((*mappedFile)(nil))
 	after := func(name string, more func(*kernel.Task, arch.SyscallArguments) error) {
 		compat.WrapNamed(func(call kernel.SyscallFn) kernel.SyscallFn {
 			return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
@@ -120,6 +121,7 @@ func (f *flushedFile) Locks() *vfs.FileLocks {
 
 // Sync implements vfs.FileDescriptionImpl.
 func (f *flushedFile) Sync(ctx context.Context, opts vfs.SyncOptions) error {
+	f.protectMappings()
 	if done, err := f.flushWritten(ctx, opts); done {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 func TestCheckpointFormat(t *testing.T) {
 	for want, saved := range map[string]state.Type{
 		"cloister.flushedFile: impl file":     (*flushedFile)(nil),
+		"cloister.mappedFile: dentry":         (*mappedFile)(nil),
 		"cloister.sharedFile: impl file root": (*sharedFile)(nil),
 	} {
 		if got := saved.StateTypeName() + ": " + strings.Join(saved.StateFields(), " "); got != want {

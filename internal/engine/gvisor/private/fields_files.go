@@ -45,9 +45,19 @@ var (
 	LinkedGID   = field[atomicbitops.Uint32](tmpfsInode, "gid")
 	LinkedACL   = field[atomic.Pointer[vfs.PosixACL]](tmpfsInode, "accessACL")
 
-	NamesMu    = opaque(overlayFS, "renameMu", "renameRWMutex")
-	NameMu     = field[sync.RWMutex](overlayDentry, "copyMu")
-	NameUID    = field[atomicbitops.Uint32](overlayDentry, "uid")
-	NameGID    = field[atomicbitops.Uint32](overlayDentry, "gid")
-	NameACL    = field[atomic.Pointer[vfs.PosixACL]](overlayDentry, "accessACL")
+	NamesMu = opaque(overlayFS, "renameMu", "renameRWMutex")
+	NameMu  = field[sync.RWMutex](overlayDentry, "copyMu")
+	NameUID = field[atomicbitops.Uint32](overlayDentry, "uid")
+	NameGID = field[atomicbitops.Uint32](overlayDentry, "gid")
+	NameACL = field[atomic.Pointer[vfs.PosixACL]](overlayDentry, "accessACL")
+)
+
+// The cached times and the mappings of a volume's file.
+//
+//nolint:gochecknoglobals // declarations
+var (
+	GoferModified = field[atomicbitops.Int64](goferInode, "mtime")
+	GoferChanged  = field[atomicbitops.Int64](goferInode, "ctime")
+	GoferMapsMu   = field[sync.Mutex](goferInode, "mapsMu")
+	GoferMappings = field[memmap.MappingSet](goferInode, "mappings")
 )

@@ -26,6 +26,7 @@ import (
 	"gvisor.dev/gvisor/runsc/specutils"
 	"gvisor.dev/gvisor/runsc/starttime"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/clock"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
@@ -121,6 +122,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	compat.ReplaceFilesystems(kernelOf(l), compat.Procfs(), pty.Devpts())
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)
+	controlServer(l).Register(&clock.Clock{Kernel: kernelOf(l)})
 	controlServer(l).Register(&compat.Uplink{Kernel: kernelOf(l)})
 	b.directories.Kernel = kernelOf(l)
 	controlServer(l).Register(b.directories)

@@ -25,6 +25,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/rlimit"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
@@ -69,6 +70,7 @@ func runSentry() (unix.WaitStatus, error) {
 	mapped.Install()
 	packed.Install()
 	filedata.Install()
+	rlimit.Install() // after mapped.Install, which must not see a rejected mprotect
 	mounts.Install()
 	b.watch.GuardMetadata() // after mounts.Install, which replaces open
 	b.watch.Disk.Install()

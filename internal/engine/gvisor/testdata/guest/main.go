@@ -46,6 +46,8 @@ func main() {
 		rest()
 	case "store": // ending path
 		storeAndEnd(os.Args[2], os.Args[3])
+	case "exceed":
+		exceed(arg)
 	case "getxattr":
 		getxattr(arg)
 	case "signal":
@@ -264,6 +266,10 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(changeFile(arg))
 	case "disk": // check path
 		return fmt.Sprint(checkDisk(strings.Fields(arg)))
+	case "exceed": // limit
+		return exceedInChild(arg)
+	case "suspended":
+		return fmt.Sprint(suspended())
 	case "check-numbers":
 		return fmt.Sprint(checkNumbers())
 	case "pages":
