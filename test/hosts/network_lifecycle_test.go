@@ -114,3 +114,19 @@ func forkHasOwnAddress(t *testing.T, c *harness.Cluster, db, peer client.Sandbox
 	announcesAddress(t, c, fork, peer)
 	execIn(t, c, peer.ID, getOK(fork.NetworkAddress, "9001"))
 }
+
+// warmMember creates sandboxes in a network until one comes from the warm pool.
+func warmMember(t *testing.T, c *harness.Cluster, m *harness.Machine, network, name string) (s client.Sandbox) {
+	t.Helper()
+	c.Wait("a member from the warm pool", func(ctx context.Context) bool {
+		s = inNetwork(t, c, m, network, name)
+		if out, _ := c.Server.CLI(ctx, "sandbox", "logs", s.ID); strings.Contains(out, "claimed from the warm pool") {
+			return true
+		}
+		if err := c.Client().KillSandbox(t.Context(), s.ID); err != nil {
+			t.Fatal(err)
+		}
+		return false
+	})
+	return s
+}

@@ -56,7 +56,7 @@ func TestNetwork(t *testing.T) {
 			t.Fatalf("network create: exit code %d, %s", code, out)
 		}
 	}
-	db := inNetwork(t, c, one, "backend", "db")
+	db := warmMember(t, c, one, "backend", "db")
 	work(t, c, c.Server, db.ID)
 	near, far := inNetwork(t, c, one, "backend", "near"), inNetwork(t, c, two, "backend", "far")
 	const host = "db.default.cloister.internal"

@@ -67,3 +67,18 @@ func TestNetworkOfVM(t *testing.T) {
 		t.Errorf("the network still lists the deleted VM's address: %s", out)
 	}
 }
+
+// TestNetworkOfSandboxInVM checks that such a sandbox has its network address too. Its peers have the two adjacent addresses, one of which
+// the VM takes for its gateway.
+func TestNetworkOfSandboxInVM(t *testing.T) {
+	flags := []string{"--pool-min", "0", "--pool-max", "0", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64")}
+	c := harness.NewCluster(t, harness.Shape{Nodes: 1, Programs: []string{workloadDir}, Flags: flags})
+	cliOn(t, c.Server, "network", "create", "backend")
+	below := inNetwork(t, c, c.Nodes[0], "backend", "below")
+	db := sandboxWith(t, c, c.Nodes[0], map[string]string{"cloister.dev/network": "backend", "cloister.dev/name": "db", "cloister.dev/engine": "qemu"})
+	above := inNetwork(t, c, c.Nodes[0], "backend", "above")
+	work(t, c, c.Server, db.ID)
+	announcesAddress(t, c, db, below)
+	bindsOwnName(t, c, db, below)
+	announcesAddress(t, c, db, above)
+}
