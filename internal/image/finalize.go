@@ -130,15 +130,18 @@ func (f finalizer) rewrite(name string, text []string, attr tree.Attr) error {
 	return f.WriteFile(name, unlines(text), attr)
 }
 
-// profile changes /etc/profile to use $EUID instead of running `id`. The SDKs run each command in a login shell, and `id` takes half of its
-// startup time. Shells without EUID still run it.
+// listProfiles is how Debian 13 finds the scripts that a login shell sources.
+const listProfiles = `$(run-parts --list --regex '^[a-zA-Z0-9_][a-zA-Z0-9._-]*\.sh$' /etc/profile.d)`
+
+// profile changes /etc/profile to run neither `id` nor `run-parts`. The SDKs run each command in a login shell, and either program doubles
+// its startup time. Shells without EUID still run `id`.
 func (f finalizer) profile() error {
 	const name = "/etc/profile"
 	text, err := f.text(name)
 	if err != nil || text == nil {
 		return err
 	}
-	replacer := strings.NewReplacer("$(id -u)", "${EUID:-$(id -u)}", "`id -u`", "${EUID:-`id -u`}")
+	replacer := strings.NewReplacer("$(id -u)", "${EUID:-$(id -u)}", "`id -u`", "${EUID:-`id -u`}", listProfiles, "/etc/profile.d/[a-zA-Z0-9_]*.sh")
 	changed := make([]string, 0, len(text))
 	for _, line := range text {
 		if !strings.Contains(line, "EUID") {

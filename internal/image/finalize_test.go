@@ -32,7 +32,7 @@ func TestFinalize(t *testing.T) {
 		{"/etc/resolv.conf", "nameserver 9.9.9.9\n", 0o644, 0},
 		{"/etc/hostname", "sandbox\n", 0o644, 0},
 		{"/etc/docker/daemon.json", `{"iptables": false, "ip6tables": false, "features": {"containerd-snapshotter": false}}` + "\n", 0o644, 0},
-		{"/etc/profile", "if [ \"${EUID:-$(id -u)}\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\n", 0o644, 0},
+		{"/etc/profile", "if [ \"${EUID:-$(id -u)}\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\nfor i in /etc/profile.d/[a-zA-Z0-9_]*.sh\n", 0o644, 0},
 		{"/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755, 0},
 		{"/etc/gdb/gdbinit.d/watchpoints.gdb", "set can-use-hw-watchpoints 0\n", 0o644, 0},
 		{"/etc/mtab", "/proc/self/mounts", 0o777, 0},
@@ -102,7 +102,7 @@ func usedRootFS(t *testing.T) string {
 	put("etc/passwd", "root:x:0:0::/root:/bin/sh\n", 0o644)
 	put("etc/shadow", "root:*:::::::\n", 0o600)
 	put("etc/skel/.bashrc", "alias", 0o644)
-	put("etc/profile", "if [ \"$(id -u)\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\n", 0o644)
+	put("etc/profile", "if [ \"$(id -u)\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\nfor i in "+listProfiles+"\n", 0o644)
 	put("etc/sudoers", "root ALL=(ALL) ALL\n", 0o440)
 	put("etc/machine-id", "0123", 0o444)
 	put("etc/ssh/ssh_host_rsa_key", "secret", 0o600)
