@@ -8,7 +8,6 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/sentry/state/checkpointfiles"
 
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
@@ -86,8 +85,6 @@ func (s *startOp) assign(ctx context.Context, p *prestartedSentry) error {
 	}
 	err = s.killable(ctx, func() error {
 		o := &sentryproto.Assignment{ID: string(id), Spec: s.oci, Mounts: s.mountConfs(), MemoryBytes: limits.MemoryBytes, GroupBytes: group}
-		pages, inFile := s.from.Files[checkpointfiles.PagesFileName]
-		o.FewPages = inFile && pages.Bytes <= fewPages
 		return sendAssignment(p.assignSock, o, append([]*os.File{image, disk}, s.dirs.ends...)...)
 	})
 	if err != nil {
@@ -121,6 +118,3 @@ func (s *startOp) connect() error {
 	}
 	return nil
 }
-
-// fewPages is the size in bytes up to which a checkpoint's pages are read without more threads.
-const fewPages = 32 << 20

@@ -25,9 +25,6 @@ func TestBridgeDeliversOnce(t *testing.T) {
 	if err := host.SetForwardingDefaultAndAllNICs(ipv4.ProtocolNumber, true); err != nil {
 		t.Fatal(err)
 	}
-	if !filterBridgeFrames(host) {
-		t.Fatal("no bridge")
-	}
 	var containers [2]*stack.Stack
 	for i := range containers {
 		outer, inner := veth.NewPair(1500, veth.DefaultBacklogSize)

@@ -1,10 +1,6 @@
 package compat
 
 import (
-	"encoding/binary"
-	"net/netip"
-	"slices"
-
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/log"
@@ -19,8 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
-// routeProtocol lets a process add the loopback address in a new network namespace, as bubblewrap does. On Linux that loopback starts
-// without an address. In gVisor it already has one, so adding it fails.
+// routeProtocol notices when the guest adds links or addresses, which checkpoints must then include.
 //
 // It is saved under the name of the embedded type, so it does not change the checkpoint format.
 type routeProtocol struct{ gvisorRoutes }
@@ -41,9 +36,6 @@ func installRouteProtocol() {
 
 // ProcessMessage implements netlink.Protocol.
 func (p *routeProtocol) ProcessMessage(ctx context.Context, s *netlink.Socket, m *nlmsg.Message, out *nlmsg.MessageSet) *syserr.Error {
-	if !s.NetworkNamespace().IsRoot() && addsLoopback(m) {
-		m = withoutExcl(m)
-	}
 	err := p.gvisorRoutes.ProcessMessage(ctx, s, m, out)
 	inner, ok := s.Stack().(*netstack.Stack)
 	if !ok || err != nil {
@@ -51,9 +43,7 @@ func (p *routeProtocol) ProcessMessage(ctx context.Context, s *netlink.Socket, m
 	}
 	switch m.Header().Type {
 	case linux.RTM_NEWLINK:
-		if filterBridgeFrames(inner.Stack) {
-			saveNetworks(kernel.KernelFromContext(ctx))
-		}
+		saveNetworks(kernel.KernelFromContext(ctx))
 	case linux.RTM_NEWADDR:
 		if !s.NetworkNamespace().IsRoot() {
 			break
@@ -64,33 +54,4 @@ func (p *routeProtocol) ProcessMessage(ctx context.Context, s *netlink.Socket, m
 		}
 	}
 	return nil
-}
-
-// addsLoopback reports whether a message adds a loopback address to the loopback interface.
-func addsLoopback(m *nlmsg.Message) bool {
-	var ifa linux.InterfaceAddrMessage
-	if m.Header().Type != linux.RTM_NEWADDR {
-		return false
-	}
-	rest, ok := m.GetData(&ifa)
-	if !ok || ifa.Index != linux.LOOPBACK_IFINDEX {
-		return false
-	}
-	attrs, ok := rest.Parse()
-	if !ok {
-		return false
-	}
-	addr, ok := netip.AddrFromSlice(attrs[linux.IFA_LOCAL])
-	return ok && addr.IsLoopback()
-}
-
-// withoutExcl returns the message without NLM_F_EXCL, so that adding an existing address succeeds.
-func withoutExcl(m *nlmsg.Message) *nlmsg.Message {
-	const flags = 6 // offset in the header
-	buf := slices.Clone(m.Buffer())
-	binary.NativeEndian.PutUint16(buf[flags:], m.Header().Flags&^linux.NLM_F_EXCL)
-	if changed, _, ok := nlmsg.ParseMessage(buf); ok {
-		return changed
-	}
-	return m
 }

@@ -129,11 +129,8 @@ func (n *networks) record() error {
 
 // Resume implements stack.ResumableEndpoint. It runs when the guest continues after a save.
 func (n *networks) Resume() {
-	for i, s := range n.stacks {
-		filterBridgeFrames(s)
-		if i > 0 {
-			s.Resume()
-		}
+	for _, s := range n.stacks[1:] {
+		s.Resume()
 	}
 }
 

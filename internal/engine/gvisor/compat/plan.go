@@ -35,6 +35,7 @@ type planLink struct {
 	Kind      string         `json:"kind"`
 	Hardware  []byte         `json:"hardware"`
 	Addresses []netip.Prefix `json:"addresses"`
+	Down      bool           `json:"down"`
 	Bridge    tcpip.NICID    `json:"bridge"` // the bridge that the link is a port of
 	Pair      int            `json:"pair"`   // equal for both ends of a veth pair
 }
@@ -53,11 +54,10 @@ func planOf(s *stack.Stack, pairs map[uintptr]int) plan {
 	var p plan
 	ours := map[tcpip.NICID]bool{}
 	for id, nic := range s.NICInfo() {
-		l := planLink{ID: id, Name: nic.Name, Hardware: []byte(nic.LinkAddress), Bridge: nic.Primary}
+		l := planLink{ID: id, Name: nic.Name, Hardware: []byte(nic.LinkAddress), Bridge: nic.Primary, Down: !nic.Flags.Up}
 		switch end := innermost(s.GetLinkEndpointByName(nic.Name)).(type) {
 		case *stack.BridgeEndpoint:
 			l.Kind = "bridge"
-			unfilterBridgeFrames(end)
 			clear(*private.BridgeTable.Of(end))
 		case *veth.Endpoint:
 			l.Kind = "veth"
@@ -123,7 +123,6 @@ func (p plan) build(s *stack.Stack, ends vethEnds) error {
 			next = s.NextNICID()
 		}
 	}
-	filterBridgeFrames(s)
 	for _, l := range p.Links {
 		if l.Bridge != 0 {
 			all = errors.Join(all, failed("bridge "+l.Name, s.SetNICCoordinator(l.ID, l.Bridge)))
@@ -147,10 +146,10 @@ func (p plan) build(s *stack.Stack, ends vethEnds) error {
 func (l planLink) build(s *stack.Stack, ends vethEnds) error {
 	const mtu = 1500 // gVisor's default for links that guests create
 	var link stack.LinkEndpoint
-	options := stack.NICOptions{Name: l.Name, Kind: l.Kind}
+	options := stack.NICOptions{Name: l.Name, Kind: l.Kind, Multicast: true}
 	switch l.Kind {
 	case "loopback":
-		link, options = ethernet.New(loopback.New()), stack.NICOptions{Name: l.Name, DeliverLinkPackets: true}
+		link, options = ethernet.NewWithNetworkMTU(loopback.New()), stack.NICOptions{Name: l.Name, DeliverLinkPackets: true}
 	case "bridge":
 		link = stack.NewBridgeEndpoint(mtu)
 	case "veth":
@@ -158,8 +157,9 @@ func (l planLink) build(s *stack.Stack, ends vethEnds) error {
 		if !ok {
 			end, ends[l.Pair] = veth.NewPair(mtu, veth.DefaultBacklogSize)
 		}
-		link = packetsocket.New(ethernet.New(end))
+		link = packetsocket.New(ethernet.NewWithNetworkMTU(end))
 	}
+	options.Disabled = l.Down
 	err := failed("create "+l.Name, s.CreateNICWithOptions(l.ID, link, options))
 	if err != nil {
 		return err

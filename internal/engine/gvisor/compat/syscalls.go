@@ -6,10 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/errors"
 	"gvisor.dev/gvisor/pkg/errors/linuxerr"
-	"gvisor.dev/gvisor/pkg/hostarch"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
-	linuxcalls "gvisor.dev/gvisor/pkg/sentry/syscalls/linux"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
@@ -48,7 +46,7 @@ func replaceCall(table *kernel.SyscallTable, n uintptr, fn kernel.SyscallFn) {
 // correctCalls makes system calls behave as on Linux where gVisor's results mislead applications.
 func correctCalls() {
 	// A FUSE server returns ENOSYS for optional operations. Linux does not pass that on to the caller.
-	wrapCalls(replaceError(linuxerr.ENOSYS, nil), unix.SYS_CLOSE, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
+	wrapCalls(replaceError(linuxerr.ENOSYS, nil), unix.SYS_FSYNC, unix.SYS_FDATASYNC)
 	wrapCalls(replaceError(linuxerr.ENOSYS, linuxerr.EOPNOTSUPP), unix.SYS_FALLOCATE,
 		unix.SYS_GETXATTR, unix.SYS_LGETXATTR, unix.SYS_FGETXATTR, unix.SYS_SETXATTR, unix.SYS_LSETXATTR, unix.SYS_FSETXATTR,
 		unix.SYS_LISTXATTR, unix.SYS_LLISTXATTR, unix.SYS_FLISTXATTR, unix.SYS_REMOVEXATTR, unix.SYS_LREMOVEXATTR, unix.SYS_FREMOVEXATTR)
@@ -60,11 +58,7 @@ func correctCalls() {
 	wrapCalls(trackBind, unix.SYS_BIND)
 	wrapCalls(acceptAnnouncements, unix.SYS_SENDTO)
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
-	wrapCalls(longArguments(1), unix.SYS_EXECVE)
-	wrapCalls(longArguments(2), unix.SYS_EXECVEAT)
 	wrapCalls(useLegacyIptables, unix.SYS_EXECVE)
-	wrapCalls(securityAttributes(true), unix.SYS_GETXATTR)
-	wrapCalls(securityAttributes(false), unix.SYS_LGETXATTR)
 }
 
 // replaceError replaces the error wrong with right, or with success if right is nil.
@@ -82,28 +76,4 @@ func replaceError(wrong, right *errors.Error) func(kernel.SyscallFn) kernel.Sysc
 			}
 		}
 	}
-}
-
-// longArguments makes execve return E2BIG for oversized arguments, where gVisor returns ENAMETOOLONG or ENOMEM. at is the index of argv
-// among the call's arguments, and envp follows it.
-func longArguments(at int) func(kernel.SyscallFn) kernel.SyscallFn {
-	return func(call kernel.SyscallFn) kernel.SyscallFn {
-		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-			result, control, err := call(t, n, args)
-			if linuxerr.Equals(linuxerr.ENAMETOOLONG, err) || linuxerr.Equals(linuxerr.ENOMEM, err) {
-				if tooLong(t, args[at].Pointer()) || tooLong(t, args[at+1].Pointer()) {
-					err = linuxerr.E2BIG
-				}
-			}
-			return result, control, err
-		}
-	}
-}
-
-func tooLong(t *kernel.Task, vector hostarch.Addr) bool {
-	if vector == 0 {
-		return false
-	}
-	_, err := t.CopyInVector(vector, linuxcalls.ExecMaxElemSize, linuxcalls.ExecMaxTotalSize)
-	return linuxerr.Equals(linuxerr.ENAMETOOLONG, err) || linuxerr.Equals(linuxerr.ENOMEM, err)
 }

@@ -21,11 +21,9 @@ var (
 	StackResumable = field[[]stack.ResumableEndpoint]("pkg/tcpip/stack.Stack", "resumableEndpoints")
 	StackRestored  = field[[]stack.RestoredEndpoint]("pkg/tcpip/stack.Stack", "restoredEndpoints")
 
-	BridgeMu         = opaque(bridge, "mu", "bridgeRWMutex")
-	BridgeDispatcher = field[stack.NetworkDispatcher](bridge, "dispatcher")
-	BridgeTable      = field[map[stack.BridgeFDBKey]stack.BridgeFDBEntry](bridge, "fdbTable")
-	VethPair         = opaque("pkg/tcpip/link/veth.Endpoint", "veth", "*veth")
-	NestedLink       = field[stack.LinkEndpoint]("pkg/tcpip/link/nested.Endpoint", "child")
+	BridgeTable = field[map[stack.BridgeFDBKey]stack.BridgeFDBEntry](bridge, "fdbTable")
+	VethPair    = opaque("pkg/tcpip/link/veth.Endpoint", "veth", "*veth")
+	NestedLink  = field[stack.LinkEndpoint]("pkg/tcpip/link/nested.Endpoint", "child")
 
 	IPv4Fragments    = opaque("pkg/tcpip/network/ipv4.protocol", "fragmentation", "*fragmentation.Fragmentation")
 	IPv6Fragments    = opaque("pkg/tcpip/network/ipv6.protocol", "fragmentation", "*fragmentation.Fragmentation")

@@ -3,7 +3,6 @@ package private
 import (
 	"net"
 	"os"
-	"sync"
 	"unsafe"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
@@ -25,16 +24,6 @@ import (
 //
 //go:linkname SetUpChroot gvisor.dev/gvisor/runsc/cmd/sentry/sentrycmd.setUpChroot
 func SetUpChroot(spec *specs.Spec, conf *config.Config, timer *timing.Timer) error
-
-// BaseProcessors is what gVisor adds to when it changes GOMAXPROCS. While it is 0, gVisor changes nothing.
-//
-//go:linkname BaseProcessors gvisor.dev/gvisor/pkg/gomaxprocs.base
-var BaseProcessors int //nolint:gochecknoglobals // gVisor's own variable
-
-// TracePoints guards the setup of the trace points.
-//
-//go:linkname TracePoints gvisor.dev/gvisor/pkg/sentry/seccheck.initOnce
-var TracePoints sync.Once //nolint:gochecknoglobals // gVisor's own variable
 
 // SampleClocks samples the host's clocks. It requires TimekeeperMu.
 //

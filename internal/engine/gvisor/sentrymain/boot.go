@@ -167,9 +167,6 @@ func (b *booter) awaitStart(l *runscboot.Loader, args *runscboot.Args) error {
 		b.watch.Resize(o.MemoryBytes, o.GroupBytes)
 		b.garbage.PutOff() // the first delay may have expired
 		b.cmdline.rename(args.ID, o.ID)
-		if o.FewPages {
-			defer tuning.HoldProcessors()()
-		}
 		if err := confirm(sock); err != nil {
 			return err
 		}

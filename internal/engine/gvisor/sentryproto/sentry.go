@@ -59,8 +59,6 @@ type Assignment struct {
 	// MemoryBytes and GroupBytes are as in Boot.
 	MemoryBytes int64 `json:"memory_bytes"`
 	GroupBytes  int64 `json:"group_bytes"`
-	// FewPages means that the guest is restored from a checkpoint directory with little memory and disk.
-	FewPages bool `json:"few_pages"`
 }
 
 // OneLine returns the first line's printable characters. Text from a guest or a sentry passes through it.

@@ -11,12 +11,10 @@ import (
 	_ "gvisor.dev/gvisor/pkg/sentry/seccheck" // has what is linked below
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // Install applies the tuning. Call it before the kernel is created, and register the result with the sentry's control server.
 func Install() *FirstProcess {
-	private.TracePoints.Do(func() {})
 	log.SetLevel(log.Warning) // the log is discarded, but its lines would still be formatted
 	first := &FirstProcess{listens: make(chan struct{})}
 	compat.WrapNamed(first.noteListen, "listen")

@@ -3,10 +3,6 @@ package tuning
 import (
 	"runtime/debug"
 	"time"
-
-	"gvisor.dev/gvisor/pkg/gomaxprocs"
-
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // A sentry's heap reaches its working size within 50 ms. The collections during that growth would take a fifth of a start's CPU time. The
@@ -30,14 +26,4 @@ func (c *Collector) PutOff() {
 		debug.SetGCPercent(usualGCPercent)
 		debug.FreeOSMemory() // an idle guest would retain the garbage for minutes
 	})
-}
-
-// HoldProcessors pins GOMAXPROCS until release is called. gVisor raises it by 128 to read a checkpoint's pages, which takes longer than
-// reading a few megabytes and leaves idle threads. Do not use it for pages from a pipe, where each blocked reader occupies a P.
-//
-// Preconditions: no pages are being read or written.
-func HoldProcessors() (release func()) {
-	base := private.BaseProcessors
-	private.BaseProcessors = 0
-	return func() { gomaxprocs.SetBase(base) }
 }
