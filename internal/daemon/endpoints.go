@@ -174,6 +174,7 @@ func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
 	if s != nil {
 		upgrades{d}.relay(s).Handle(mux)
 		upgrade.HandleRotated(mux, s.Routing.Rotated)
+		upgrade.HandleNewerGVisor(mux, s.Sandboxes)
 		join.HandleApproval(mux, s.Servers, s.files.audit.Add)
 	}
 }

@@ -10,10 +10,17 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestDowngrade upgrades a cluster from 0.2, stores one object of each kind with this version, and returns to 0.2 as the upgrade guide
+// TestDowngrade upgrades a cluster from a release, stores one object of each kind with this version, and returns as the upgrade guide
 // describes. Everything must work there, and again after a second upgrade.
 func TestDowngrade(t *testing.T) {
-	old := harness.Release(t, harness.Release02)
+	for _, release := range harness.Releases()[1:] {
+		t.Run(release, func(t *testing.T) { testDowngrade(t, release) })
+	}
+}
+
+func testDowngrade(t *testing.T, release string) {
+	t.Helper()
+	old := harness.Release(t, release)
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Proxies: 1, Programs: []string{workloadDir}, Program: old})
 	server, node, proxy := c.Server, c.Nodes[0], c.Proxies[0]
 	run := func(args ...string) string { t.Helper(); return strings.TrimSpace(mustRun(t, server, args...)) }
@@ -28,12 +35,14 @@ func TestDowngrade(t *testing.T) {
 			return nodeState(ctx, c, node) == "ready" && nodeState(ctx, c, server) == "ready"
 		})
 	}
-	use(harness.Binary(t), server, node, proxy)
+	running := pinnedSandbox(t, c, "", node).ID // on the older gVisor, like its snapshot
+	if release != harness.Release02 {           // which cannot drive a newer gVisor
+		use(harness.Binary(t), server, node, proxy)
+	}
 
-	running, paused := pinnedSandbox(t, c, "", node).ID, pinnedSandbox(t, c, "", node).ID
+	paused := pinnedSandbox(t, c, "", node).ID
 	work(t, c, proxy, running)
 	work(t, c, proxy, paused)
-	run("sandbox", "snapshot", running, "--name", "saved")
 	run("volume", "create", "data", "--size", "64MiB")
 	run("volume", "create", "common", "--shared")
 	mounters := map[string]string{} // by volume
@@ -41,6 +50,9 @@ func TestDowngrade(t *testing.T) {
 		mounters[name] = run("sandbox", "create", "--timeout", "1h", "--volume", name+":/data")
 		run("sandbox", "exec", "-u", "root", mounters[name], "echo "+name+" > /data/a")
 	}
+	use(harness.Binary(t), server, node, proxy)
+	run("sandbox", "snapshot", running, "--name", "saved")
+	run("sandbox", "exec", "-u", "root", mounters["data"], "mkdir /many; for ((i = 0; i < 500; i++)); do echo > /many/$i; done")
 	run("project", "create", "course")
 	run("user", "create", "ada")
 	key := persist(t, func(ctx context.Context) (client.CreatedKey, error) {
@@ -64,6 +76,9 @@ func TestDowngrade(t *testing.T) {
 			run("sandbox", "resume", id, "--timeout", "1h")
 			hasAll(t, run("sandbox", "exec", "-u", "root", id, "cat /data/a"), 0, 0, name)
 		}
+		run("sandbox", "pause", "--files", mounters["data"]) // the pause above has packed the files
+		run("sandbox", "resume", mounters["data"], "--timeout", "1h")
+		hasAll(t, run("sandbox", "exec", "-u", "root", mounters["data"], "set -- /many/*; echo $#"), 0, 0, "500")
 		hasAll(t, run("project", "ls")+run("user", "ls")+run("events"), 0, 0, "course", "ada", running)
 		run("audit", "verify")
 		if ids := listed(t, client.New(c.Balancer(), key.Secret)); len(ids) < 4 {
@@ -92,8 +107,9 @@ func TestCheckDowngrade(t *testing.T) {
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3.0")
 	hasAll(t, out, code, 0, "affects no object")
 	id := cliOn(t, m, "sandbox", "rotate-token", cliOn(t, m, "sandbox", "create"))
+	mustRun(t, m, "sandbox", "snapshot", id, "--name", "newer")
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3")
-	hasAll(t, out, code, 6, id+" accepts its first tokens again")
+	hasAll(t, out, code, 6, id+" accepts its first tokens again", id+" cannot move to another node", "snapshot default newer:default cannot start")
 	for _, release := range []string{"latest", ""} {
 		out, code = try(t, m, "upgrade", "--check-downgrade", release)
 		hasAll(t, out, code, 2, "must be 0.1")

@@ -5,7 +5,6 @@ import (
 	"debug/buildinfo"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,9 +16,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/test/harness"
 )
-
-// otherGVisor is a version next to the one in go.mod, with which this tree compiles. Its saved structs differ in tmpfs, VFS, the kernel and netstack.
-const otherGVisor = "v0.0.0-20260915211658-a6f909f08a72"
 
 // gvisorOf returns the gVisor version in a binary.
 func gvisorOf(t *testing.T, path string) string {
@@ -37,38 +33,12 @@ func gvisorOf(t *testing.T, path string) string {
 	return ""
 }
 
-// twoReleases returns this tree's binary and one with another gVisor version: TEST_OTHER_BINARY, or this tree built with otherGVisor.
-func twoReleases(t *testing.T) (older, newer string) {
-	t.Helper()
-	older, newer = harness.Binary(t), os.Getenv("TEST_OTHER_BINARY") //nolint:forbidigo // a setting of test runs alone
-	if newer == "" {
-		tree := t.TempDir()
-		newer = filepath.Join(tree, "bin", "cloister")
-		cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-ec", `
-			git ls-files -co --exclude-standard | tar -c --ignore-failed-read -T - | tar -x -C "$0"
-			cd "$0"
-			go get gvisor.dev/gvisor@"$1"
-			make guest sentry
-			CGO_ENABLED=0 go build -ldflags '-s -w' -o bin/cloister ./cmd/cloister`, tree, otherGVisor)
-		cmd.Dir = harness.Root()
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("build with gVisor %s: %v\n%s", otherGVisor, err, out)
-		}
-	}
-	if types.OlderGVisor(gvisorOf(t, newer), gvisorOf(t, older)) {
-		return newer, older
-	}
-	if gvisorOf(t, newer) == gvisorOf(t, older) {
-		t.Fatalf("both binaries have gVisor %s", gvisorOf(t, older))
-	}
-	return older, newer
-}
-
 // gvisorUpdate is a cluster that is upgraded to a release with a newer gVisor.
 type gvisorUpdate struct {
 	*harness.Cluster
 
 	t            *testing.T
+	release      string // the commit of the old one
 	program      string // of the new release
 	older, newer string // gVisor versions
 	bucket       gofakes3.Backend
@@ -146,9 +116,18 @@ func (u *gvisorUpdate) newNode(name string) *harness.Machine {
 	return m
 }
 
-// TestGVisorUpdate upgrades clusters to a release with another gVisor version.
+// TestGVisorUpdate upgrades clusters of each release that has an older gVisor version.
 func TestGVisorUpdate(t *testing.T) {
-	older, newer := twoReleases(t)
+	for _, release := range harness.Releases() {
+		if older, newer := harness.Release(t, release), harness.Binary(t); types.OlderGVisor(gvisorOf(t, older), gvisorOf(t, newer)) {
+			t.Run(release, func(t *testing.T) { testGVisorUpdate(t, release, newer) })
+		}
+	}
+}
+
+func testGVisorUpdate(t *testing.T, release, newer string) {
+	t.Helper()
+	older := harness.Release(t, release)
 	const bucketAt = "10.99.0.12:9000" // the address of the third host
 	for name, tt := range map[string]struct {
 		run   func(*gvisorUpdate)
@@ -162,7 +141,7 @@ func TestGVisorUpdate(t *testing.T) {
 		)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			u := &gvisorUpdate{t: t, program: newer, older: gvisorOf(t, older), newer: gvisorOf(t, newer)}
+			u := &gvisorUpdate{t: t, release: release, program: newer, older: gvisorOf(t, older), newer: gvisorOf(t, newer)}
 			u.Cluster = harness.NewCluster(t, harness.Shape{Nodes: 1, Programs: []string{workloadDir}, Program: older, Flags: tt.flags})
 			u.bucket = u.ServeBucket(bucketAt)
 			tt.run(u)
@@ -177,9 +156,13 @@ func updateInPlace(u *gvisorUpdate) {
 	}
 	build := []string{"template", "build", dockerfile, "--name", "started", "--from-template", "base", "--start-cmd", "/bin/workload 1", "--ready-cmd", "true"}
 	u.cli(build...)
-	u.cli("volume", "create", "data", "--size", "64MiB")
-	running, paused, cold, files := u.busy(), u.busy("--volume", "data:/data"), u.busy(), u.busy()
-	u.cli("sandbox", "exec", "-u", "root", paused, "echo volume > /data/file")
+	var volume []string
+	if u.release != harness.Release01 {
+		u.cli("volume", "create", "data", "--size", "64MiB")
+		volume = []string{"--volume", "data:/data"}
+	}
+	running, paused, cold, files := u.busy(), u.busy(volume...), u.busy(), u.busy()
+	u.cli("sandbox", "exec", "-u", "root", paused, "mkdir -p /data; echo volume > /data/file")
 	u.cli("sandbox", "snapshot", running, "--name", "before")
 	u.cli("sandbox", "pause", paused, cold)
 	u.cli("sandbox", "pause", "--files", files)

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 )
 
 // Loss is the effect of a downgrade on one object.
@@ -27,9 +28,10 @@ var earlierRelease = regexp.MustCompile(`^v?0\.([1-3])(\.\d+)?$`)
 
 // downgrade collects the losses of a downgrade to the release 0.minor.
 type downgrade struct {
-	api    *client.Client
-	minor  int
-	losses []Loss
+	api     *client.Client
+	dataDir string
+	minor   int
+	losses  []Loss
 	// rotated has the IDs of the sandboxes whose tokens were rotated.
 	rotated map[string]bool
 }
@@ -41,6 +43,48 @@ func HandleRotated(mux *http.ServeMux, rotated func() map[string]bool) {
 	mux.HandleFunc("GET "+rotatedPath, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(rotated()) // the client has left
 	})
+}
+
+const newerGVisorPath = "/daemon/newer-gvisor"
+
+// newerGVisor has what depends on a later gVisor version than that of 0.1 to 0.3.
+type newerGVisor struct {
+	Sandboxes []Loss `json:"sandboxes"`
+	Builds    []Loss `json:"builds"`
+}
+
+// HandleNewerGVisor serves newerGVisor to CheckDowngrade. Only root may reach mux.
+func HandleNewerGVisor(mux *http.ServeMux, m *sandboxes.Manager) {
+	mux.HandleFunc("GET "+newerGVisorPath, func(w http.ResponseWriter, r *http.Request) {
+		boxes, builds, err := m.NewerThan(r.Context(), types.FirstGVisor)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		var out newerGVisor
+		for i := range boxes {
+			out.Sandboxes = append(out.Sandboxes, Loss{Kind: "sandbox", Project: boxes[i].Project.String(), Name: string(boxes[i].ID)})
+		}
+		for _, b := range builds {
+			out.Builds = append(out.Builds, Loss{string(b.Kind), b.Project.String(), b.Name, "cannot start, because a newer gVisor saved it"})
+		}
+		_ = json.NewEncoder(w).Encode(out) // the client has left
+	})
+}
+
+func (d *downgrade) checkGVisor(ctx context.Context) error {
+	var newer newerGVisor
+	if err := local(d.dataDir, newerGVisorPath).call(ctx, http.MethodGet, nil, nil, &newer); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
+		return err
+	}
+	for _, l := range newer.Sandboxes {
+		if l.Effect = "cannot move to another node, because it uses a newer gVisor"; d.minor < 3 {
+			l.Effect = "cannot resume, because it uses a newer gVisor"
+		}
+		d.losses = append(d.losses, l)
+	}
+	d.losses = append(d.losses, newer.Builds...)
+	return nil
 }
 
 // add records a loss if the object uses a feature of the release 0.since.
@@ -58,14 +102,14 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	}
 	api := localAPI(cfg.DataDir)
 	defer api.Close()
-	d := &downgrade{api: api.WithProject(types.AllProjects), losses: []Loss{}}
+	d := &downgrade{api: api.WithProject(types.AllProjects), dataDir: cfg.DataDir, losses: []Loss{}}
 	d.minor, _ = strconv.Atoi(m[1]) // one digit
 	d.add(4, cfg.ChosenOverlay() != "", Loss{Kind: "setting", Name: "overlay-range", Effect: "returns to the default, unless you set it to " + cfg.OverlayRange})
 	d.add(4, cfg.ApproveServers, Loss{Kind: "setting", Name: "approve-servers", Effect: "is unknown, so new servers need no approval"})
 	if err := local(cfg.DataDir, rotatedPath).call(ctx, http.MethodGet, nil, nil, &d.rotated); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
 		return nil, fmt.Errorf("check the downgrade: %w", err)
 	}
-	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes} {
+	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes, d.checkGVisor} {
 		if err := check(ctx); err != nil {
 			return nil, fmt.Errorf("check the downgrade: %w", err)
 		}

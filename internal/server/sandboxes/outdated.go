@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -50,7 +51,7 @@ func listOutdated(cl *cluster.Cluster, counted, listed types.Scope, templates []
 		return true
 	})
 	for i := range templates {
-		for _, b := range outdatedBuilds(&templates[i], newest) {
+		for _, b := range taggedBuilds(&templates[i], func(b *types.Build) bool { return types.OlderGVisor(b.GVisor(), newest) }) {
 			if out.Count++; listed.Sees(b.Project) && len(out.Builds) < maxOutdated {
 				out.Builds = append(out.Builds, b)
 			}
@@ -59,13 +60,31 @@ func listOutdated(cl *cluster.Cluster, counted, listed types.Scope, templates []
 	return out
 }
 
-func outdatedBuilds(t *types.Template, newest string) (out []OutdatedBuild) {
+// NewerThan lists the sandboxes and builds of all projects that depend on a later gVisor version than the given one.
+func (c *Manager) NewerThan(ctx context.Context, version string) (boxes []types.Sandbox, builds []OutdatedBuild, err error) {
+	first, _ := cluster.Bounds()
+	c.cluster.Index.ScanOf(types.Scope{}, false, first, func(e *cluster.Entry) bool {
+		if types.OlderGVisor(version, e.Sandbox.GVisor()) {
+			boxes = append(boxes, e.Sandbox)
+		}
+		return true
+	})
+	templates, err := c.templates.OwnTemplates(types.InCluster(ctx))
+	for i := range templates {
+		builds = append(builds, taggedBuilds(&templates[i], func(b *types.Build) bool {
+			return b.MadeOn != nil && types.OlderGVisor(version, b.MadeOn.EngineVersion)
+		})...)
+	}
+	return boxes, builds, err
+}
+
+func taggedBuilds(t *types.Template, include func(*types.Build) bool) (out []OutdatedBuild) {
 	name := string(t.ID)
 	if len(t.Names) > 0 {
 		name = t.Names[0]
 	}
 	for _, tag := range slices.Sorted(maps.Keys(t.Tags)) {
-		if b, _ := t.Tagged(tag); types.OlderGVisor(b.GVisor(), newest) {
+		if b, _ := t.Tagged(tag); include(&b) {
 			out = append(out, OutdatedBuild{Name: name + ":" + tag, Project: t.Project, Kind: t.Kind, GVisor: b.GVisor()})
 		}
 	}

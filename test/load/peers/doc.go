@@ -1,5 +1,5 @@
 // Package peers compares Cloister with other runtimes on the time to start a sandbox and finish its first command. The runtimes alternate
-// in one run, on the same root file system: `runsc run` (built from our gVisor version), `runc run` and `podman run`. Runtimes that are not
+// in one run, on the same root file system: `runsc run` (from the gVisor version of 0.3), `runc run` and `podman run`. Runtimes that are not
 // installed are skipped.
 //
 //	sudo apt-get install runc && make load-peers

@@ -8,13 +8,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 	"github.com/cloister-dev/cloister/test/harness"
 )
@@ -189,24 +189,20 @@ func writeBundle(b *testing.B, bundle, tree string, command []string) {
 	}
 }
 
-// buildRunsc builds runsc from the gVisor version in go.mod.
+// buildRunsc builds runsc from types.FirstGVisor. The runsc of later versions needs programs in C, which the go command does not build.
 func buildRunsc(b *testing.B) string {
 	b.Helper()
 	const module = "gvisor.dev/gvisor"
-	version, err := exec.CommandContext(b.Context(), "go", "list", "-m", "-f", "{{.Version}}", module).Output()
-	if err != nil {
-		b.Fatal(err)
-	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		b.Fatal(err)
 	}
-	dir := filepath.Join(cache, "cloister", "runsc", strings.TrimSpace(string(version)))
+	dir := filepath.Join(cache, "cloister", "runsc", types.FirstGVisor)
 	program := filepath.Join(dir, "runsc")
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
-	cmd := exec.CommandContext(b.Context(), "go", "install", "-trimpath", "-ldflags=-s -w", module+"/runsc@"+strings.TrimSpace(string(version)))
+	cmd := exec.CommandContext(b.Context(), "go", "install", "-trimpath", "-ldflags=-s -w", module+"/runsc@"+types.FirstGVisor)
 	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0")
 	if err := runWithOutput(cmd); err != nil {
 		b.Fatal(err)
