@@ -123,6 +123,10 @@ e2e: test-setup
 vms-random: ## run random VM operations for TIME and check them against a model; SEED repeats a run (root)
 	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -timeout 24h -run TestRandom ./internal/node/vmm -random.for $(or $(TIME),10m) -random.seed $(or $(SEED),0)
 
+.PHONY: try-gvisor
+try-gvisor: ## build and test a copy of the tree with the gVisor version GVISOR, and report what broke (root)
+	@SUDO='$(SUDO)' test/script/try-gvisor $(GVISOR)
+
 .PHONY: machines
 machines:
 	@$(SUDO) test/script/install-deps machines
