@@ -143,7 +143,8 @@ func (d *Device) join(nl *netlink.Handle) error {
 			return err
 		}
 	}
-	if err := errors.Join(nl.LinkSetMTU(own, d.MTU), nl.LinkSetUp(own)); err != nil {
+	gatewayMAC := net.HardwareAddr{0x0e, 0xc1, 0, 0, 0, 2} // fixed, because a VM that is restored with its address retains its ARP cache
+	if err := errors.Join(nl.LinkSetHardwareAddr(own, gatewayMAC), nl.LinkSetMTU(own, d.MTU), nl.LinkSetUp(own)); err != nil {
 		return fmt.Errorf("set %s up: %w", tapName, err)
 	}
 	gateway, machine := single(d.Gateway), single(d.Address)
