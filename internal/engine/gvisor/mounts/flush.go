@@ -1,7 +1,6 @@
 package mounts
 
 import (
-	stdcontext "context"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
@@ -11,19 +10,15 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
-	"gvisor.dev/gvisor/pkg/state"
-	"gvisor.dev/gvisor/pkg/usermem"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
-// gVisor reports success for fsync even if the host's flush fails, and its sync covers only the files in its cache. Both can lose data that
-// the application believes is durable. The sentry therefore asks the mount server for the flushes that it cannot do itself, in the same way
-// as for locks.
+// gVisor's sync covers only the files in its cache, which can lose data that the application believes is durable. The sentry therefore asks
+// the mount server to flush the file system, in the same way as for locks.
 
 const (
-	flushFile lockOp = "flush"
+	flushFile lockOp = "flush" // from sentries of types.FirstGVisor, whose fsync drops errors
 	flushAll  lockOp = "flushall" // the whole file system
 
 	// flushed is the response for success. It is an error code, because the sentry would cache a successful response.
@@ -59,8 +54,6 @@ func requestFlush(ctx context.Context, at vfs.VirtualDentry, op lockOp) error {
 
 // installFlushes makes sync and syncfs cover all of the guest's writes to mounts.
 func installFlushes() {
-	state.Register((*flushedFile)(nil))
-	state.Register((*mappedFile)(nil))
 	after := func(name string, more func(*kernel.Task, arch.SyscallArguments) error) {
 		compat.WrapNamed(func(call kernel.SyscallFn) kernel.SyscallFn {
 			return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
@@ -100,93 +93,3 @@ func flushServed(ctx context.Context, fs *vfs.Filesystem) error {
 	return requestFlush(ctx, vfs.MakeVirtualDentry(mount, top), flushAll)
 }
 
-// flushedFile wraps an open file or directory in a mount, so that the host's flush errors reach the guest.
-type flushedFile struct {
-	vfs.FileDescriptionImpl // gVisor's
-
-	file *vfs.FileDescription // whose implementation this is
-}
-
-// checkFlushes wraps a file in flushedFile if it is a host file.
-func checkFlushes(file *vfs.FileDescription) {
-	if private.GoferRegularFile.In(file.Impl()) || private.GoferDirectory.In(file.Impl()) {
-		*private.FileImpl.Of(file) = &flushedFile{FileDescriptionImpl: file.Impl(), file: file}
-	}
-}
-
-// Locks returns the locks of the wrapped implementation.
-func (f *flushedFile) Locks() *vfs.FileLocks {
-	return f.FileDescriptionImpl.(interface{ Locks() *vfs.FileLocks }).Locks() //nolint:errcheck // both kinds have them
-}
-
-// Sync implements vfs.FileDescriptionImpl.
-func (f *flushedFile) Sync(ctx context.Context, opts vfs.SyncOptions) error {
-	f.protectMappings()
-	if done, err := f.flushWritten(ctx, opts); done {
-		return err
-	}
-	if err := f.FileDescriptionImpl.Sync(ctx, opts); err != nil {
-		return err
-	}
-	return requestFlush(ctx, f.file.VirtualDentry(), flushFile)
-}
-
-// flushWritten flushes the sentry's writable host descriptor directly, if there is one and the sentry caches no pages of the file.
-func (f *flushedFile) flushWritten(ctx context.Context, opts vfs.SyncOptions) (done bool, err error) {
-	node := private.GoferInode.Get(f.file.Dentry().Impl())
-	mu := private.GoferHandleMu.Of(node)
-	mu.RLock()
-	defer mu.RUnlock()
-	written := int(private.GoferWriteFD.Of(node).Load())
-	if written < 0 || private.GoferReadFD.Of(node).Load() >= 0 && private.GoferMmapFD.Of(node).Load() < 0 {
-		return false, nil
-	}
-	ctx.UninterruptibleSleepStart()
-	defer ctx.UninterruptibleSleepFinish()
-	if opts.DataOnly {
-		return true, unix.Fdatasync(written)
-	}
-	return true, unix.Fsync(written)
-}
-
-// Write implements vfs.FileDescriptionImpl.
-func (f *flushedFile) Write(ctx context.Context, src usermem.IOSequence, opts vfs.WriteOptions) (int64, error) {
-	n, err := f.FileDescriptionImpl.Write(ctx, src, opts)
-	return f.wrote(ctx, n, err)
-}
-
-// PWrite implements vfs.FileDescriptionImpl.
-func (f *flushedFile) PWrite(ctx context.Context, src usermem.IOSequence, offset int64, opts vfs.WriteOptions) (int64, error) {
-	n, err := f.FileDescriptionImpl.PWrite(ctx, src, offset, opts)
-	return f.wrote(ctx, n, err)
-}
-
-// wrote fails a synchronous write if its flush has failed. Linux reports that error once per open file, and gVisor discards it, so the
-// server flushes through its own descriptor.
-func (f *flushedFile) wrote(ctx context.Context, n int64, err error) (int64, error) {
-	if n == 0 || f.file.StatusFlags()&(linux.O_SYNC|linux.O_DSYNC) == 0 {
-		return n, err
-	}
-	if err := requestFlush(ctx, f.file.VirtualDentry(), flushFile); err != nil {
-		return 0, err
-	}
-	return n, err
-}
-
-// StateTypeName implements state.Type.
-func (*flushedFile) StateTypeName() string { return "cloister.flushedFile" }
-
-// StateFields implements state.Type.
-func (*flushedFile) StateFields() []string { return []string{"impl", "file"} }
-
-// StateSave implements state.SaverLoader.
-func (f *flushedFile) StateSave(to state.Sink) {
-	to.Save(0, &f.FileDescriptionImpl)
-	to.Save(1, &f.file)
-}
-
-// StateLoad implements state.SaverLoader.
-func (f *flushedFile) StateLoad(_ stdcontext.Context, from state.Source) {
-	from.Load(0, &f.FileDescriptionImpl)
-	from.Load(1, &f.file)
-}

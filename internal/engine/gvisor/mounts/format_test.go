@@ -10,8 +10,9 @@ import (
 // TestCheckpointFormat pins the type names and field orders that released checkpoints contain.
 func TestCheckpointFormat(t *testing.T) {
 	for want, saved := range map[string]state.Type{
-		"cloister.flushedFile: impl file":     (*flushedFile)(nil),
 		"cloister.mappedFile: dentry":         (*mappedFile)(nil),
+		"cloister.volumeFile: impl file":      (*volumeFile)(nil),
+		"cloister.loadHook: kernel":           (*loadHook)(nil),
 		"cloister.sharedFile: impl file root": (*sharedFile)(nil),
 	} {
 		if got := saved.StateTypeName() + ": " + strings.Join(saved.StateFields(), " "); got != want {

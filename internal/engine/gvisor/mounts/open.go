@@ -29,11 +29,13 @@ import (
 //nolint:gochecknoglobals // a sentry has one guest
 var inUse atomic.Bool
 
-// Install makes the sentry wrap files in mounts in flushedFile, and files in shared mounts also in sharedFile. Call it before the kernel is
-// created.
+// Install makes the sentry wrap files in mounts in volumeFile, and those in shared mounts also in sharedFile.
+// Call it before the kernel is created.
 func Install() {
 	state.Register((*sharedFile)(nil))
 	state.Register((*loadHook)(nil))
+	state.Register((*volumeFile)(nil))
+	state.Register((*mappedFile)(nil))
 	installFlushes()
 	opening := func(read func(arch.SyscallArguments) openCall) func(kernel.SyscallFn) kernel.SyscallFn {
 		return func(call kernel.SyscallFn) kernel.SyscallFn {
@@ -88,7 +90,7 @@ func (o openCall) open(t *kernel.Task) (int32, error) {
 		return 0, err
 	}
 	defer file.DecRef(t)
-	checkFlushes(file)
+	trackMappings(file)
 	share(t.Kernel(), file)
 	if f, is := file.Impl().(*sharedFile); is {
 		f.refresh(t)

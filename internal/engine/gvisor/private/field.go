@@ -79,7 +79,8 @@ func (m *member) belongsTo(t reflect.Type) bool {
 	if l := m.found.Load(); l != nil {
 		return l.owner == t
 	}
-	return t != nil && t.Kind() == reflect.Pointer && t.Elem().PkgPath()+"."+t.Elem().Name() == modulePrefix+m.owner
+	pkg, name, _ := strings.Cut(m.owner, ".")
+	return t != nil && t.Kind() == reflect.Pointer && t.Elem().Name() == name && strings.TrimPrefix(t.Elem().PkgPath(), modulePrefix) == pkg
 }
 
 // Pointer returns the field's address. It panics if owner points to another struct.

@@ -5,7 +5,6 @@ import (
 	"gvisor.dev/gvisor/pkg/lisafs"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/gofer"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
-	"gvisor.dev/gvisor/pkg/sync"
 )
 
 const (
@@ -20,9 +19,8 @@ const (
 //nolint:gochecknoglobals // declarations
 var (
 	Filesystems      = field[map[*vfs.Filesystem]struct{}]("pkg/sentry/vfs.VirtualFilesystem", "filesystems")
-	FileImpl         = field[vfs.FileDescriptionImpl]("pkg/sentry/vfs.FileDescription", "impl")
 	GoferRegularFile = opaque("pkg/sentry/fsimpl/gofer.regularFileFD", "fileDescription", "fileDescription")
-	GoferDirectory   = opaque("pkg/sentry/fsimpl/gofer.directoryFD", "fileDescription", "fileDescription")
+	FileImpl         = field[vfs.FileDescriptionImpl]("pkg/sentry/vfs.FileDescription", "impl")
 
 	GoferRoot         = opaque(goferFS, "root", "*dentry")
 	GoferInterop      = field[gofer.InteropMode](goferFS, "opts.interop")
@@ -37,15 +35,11 @@ var (
 	GoferChildren = opaque(goferDentry, "children", "map[string]*dentry")
 	GoferInode    = opaque(goferDentry, "inode", "*inode")
 
-	GoferMode     = field[atomicbitops.Uint32](goferInode, "mode")
-	GoferLinks    = field[atomicbitops.Uint32](goferInode, "nlink")
-	GoferSize     = field[atomicbitops.Uint64](goferInode, "size")
-	GoferBirth    = field[atomicbitops.Int64](goferInode, "btime")
-	GoferHostIno  = field[uint64](goferInode, "inoKey.ino")
-	GoferHandleMu = field[sync.RWMutex](goferInode, "handleMu")
-	GoferReadFD   = field[atomicbitops.Int32](goferInode, "readFD")
-	GoferWriteFD  = field[atomicbitops.Int32](goferInode, "writeFD")
-	GoferMmapFD   = field[atomicbitops.Int32](goferInode, "mmapFD")
+	GoferMode    = field[atomicbitops.Uint32](goferInode, "mode")
+	GoferLinks   = field[atomicbitops.Uint32](goferInode, "nlink")
+	GoferSize    = field[atomicbitops.Uint64](goferInode, "size")
+	GoferBirth   = field[atomicbitops.Int64](goferInode, "btime")
+	GoferHostIno = field[uint64](goferInode, "inoKey.ino")
 )
 
 // The mount server.
