@@ -35,11 +35,15 @@ func (b *Build) GVisor() string {
 
 // For returns what a sandbox on this node depends on. It may run on another gVisor version than the node's current one.
 func (m *Compatibility) For(b *Sandbox) *Compatibility {
-	if m == nil || b.EngineVersion == "" || b.EngineVersion == m.EngineVersion {
+	version := b.EngineVersion
+	if m != nil && OlderGVisor(b.GVisor(), m.EngineVersion) { // the records of 0.1 and 0.2 name no version
+		version = b.GVisor()
+	}
+	if m == nil || version == "" || version == m.EngineVersion {
 		return m
 	}
 	own := *m
-	own.EngineVersion = b.EngineVersion
+	own.EngineVersion = version
 	return &own
 }
 

@@ -15,6 +15,9 @@ func TestNodeRestoresOlderGVisorCheckpoint(t *testing.T) {
 	if !first.CanRestore(second.For(&Sandbox{EngineVersion: FirstGVisor})) || second.EngineVersion != secondGVisor {
 		t.Error("a sandbox on the older version cannot move from an updated node to an older one")
 	}
+	if got := second.For(&Sandbox{State: StateRunning}).EngineVersion; got != FirstGVisor {
+		t.Errorf("a sandbox that 0.2 has started depends on gVisor %s after its node was updated", got)
+	}
 }
 
 func TestGVisorOfSandboxes(t *testing.T) {
