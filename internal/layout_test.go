@@ -44,7 +44,7 @@ var onlyImports = map[string][]string{
 	"internal/guest":            {"internal/guest", "internal/lib/closefds", "internal/lib/workingset", "internal/rpc/gen"},
 	"internal/engine/gvisor":    {"internal/core/errdefs", "internal/core/types", "internal/engine", "internal/lib"},
 	"cmd/cloister-guest":        {"internal/engine/qemu/vminit", "internal/guest"},
-	"cmd/cloister-sentry":       {"internal/engine/gvisor"},
+	"cmd/cloister-sentry":       {"internal/engine/gvisor/sentrymain"},
 }
 
 // listed is the part of go list's output that the tests use.

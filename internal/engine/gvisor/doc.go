@@ -6,8 +6,8 @@
 // # Processes
 //
 // A guest is one process tree: the sentry, which is PID 1 of its own PID namespace, and stub processes for the guest's address spaces. The
-// sentry is a re-execution of this binary. Maybe must therefore be the first call in main, and in every TestMain whose tests use the
-// engine. Package initializers run in each sentry, so keep them cheap.
+// sentry is a binary of its own, or else this one. Maybe must therefore be the first call in main, and in every TestMain whose tests use the
+// engine. This package is the daemon's side: sentrymain is the sentry's, and sentryproto has what they share.
 //
 // A small launcher process starts the sentries (launcher.go), some of them ahead of time (prestart.go). The root file system needs no gofer:
 // it is an EROFS image that the sentry reads itself. The guest's writes go to an unnamed file in Spec.ScratchDir, which disappears with the
@@ -22,8 +22,6 @@
 //     change the main thread's namespace: lock the main goroutine to its thread in an init function and do all work
 //     elsewhere. A TestMain does the same.
 //   - The sentry does not run when built with the race detector: tests under -race set Config.ExePath to a plain build.
-//   - gVisor passes the standard streams of the process that starts a sentry to the guest, and changes their owner. The launcher therefore uses pipes, and
-//     the sentry replaces them with /dev/null.
 //   - gVisor's log target is global to the process; New sets it.
 //
 // # Files
