@@ -61,7 +61,7 @@ func foreground() {
 	report(wait(pid))
 	check(unix.Kill(pid, unix.SIGCONT))
 	write(t.master, "\x03")
-	report(wait(pid))
+	report(wait(pid), int(must(unix.IoctlGetUint32(t.replica, unix.TIOCGPGRP))) == pid)
 }
 
 // acquire opens two terminals. Only the first becomes the controlling terminal.

@@ -24,8 +24,17 @@ func Install() {
 	seccheck.Global.AppendSink(exits{}, []seccheck.PointReq{{Pt: seccheck.PointTaskExit}})
 }
 
-// Foreground returns a terminal's foreground process group, or nil.
-func Foreground(tty *kernel.TTY) *kernel.ProcessGroup {
+// ForegroundID returns the ID of a terminal's foreground process group in a namespace, or 0.
+func ForegroundID(tty *kernel.TTY, ns *kernel.PIDNamespace) kernel.ProcessGroupID {
+	leader, group := tty.ThreadGroup(), foregroundOf(tty)
+	if leader == nil || group == nil || group.Originator().PIDNamespace() != ns {
+		return ns.IDOfProcessGroup(group)
+	}
+	id, _ := leader.ForegroundProcessGroupID(tty) // unlike the namespace, this knows a group whose members have exited
+	return id
+}
+
+func foregroundOf(tty *kernel.TTY) *kernel.ProcessGroup {
 	leader := tty.ThreadGroup()
 	if leader == nil {
 		return nil
@@ -36,7 +45,7 @@ func Foreground(tty *kernel.TTY) *kernel.ProcessGroup {
 
 // Signal sends a signal to a terminal's foreground process group.
 func Signal(tty *kernel.TTY, sig linux.Signal) {
-	group := Foreground(tty)
+	group := foregroundOf(tty)
 	if group == nil {
 		return
 	}

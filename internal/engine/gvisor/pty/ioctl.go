@@ -75,7 +75,7 @@ func (r request) query() marshal.Marshallable {
 	case unix.TIOCGPKT:
 		return when(r.isMaster(), integer(when(t.line.Packet(), 1)))
 	case unix.TIOCGPGRP:
-		id := r.task.PIDNamespace().IDOfProcessGroup(jobs.Foreground(t.tty))
+		id := jobs.ForegroundID(t.tty, r.task.PIDNamespace())
 		return when(r.isMaster() || r.task.ThreadGroup().TTY() == t.tty, integer(id))
 	case unix.TIOCGSID:
 		id, err := r.task.ThreadGroup().SessionID(t.tty, !r.isMaster())
