@@ -43,6 +43,9 @@ func clockProbes() probes {
 				report(must(read(fd, 8))[0])
 			}
 		},
+		"negative-interval": func() {
+			report(unix.TimerfdSettime(must(unix.TimerfdCreate(unix.CLOCK_MONOTONIC, 0)), 0, &unix.ItimerSpec{Interval: unix.Timespec{Sec: -1}}, nil))
+		},
 		"alarms": func() {
 			got := catch(unix.SIGALRM, unix.SIGVTALRM)
 			for _, timer := range []unix.ItimerWhich{unix.ItimerReal, unix.ItimerVirtual} {

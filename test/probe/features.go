@@ -23,8 +23,11 @@ func featureProbes() probes {
 		"landlock":     func() { report(call(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)) },
 		"userfaultfd":  func() { report(call(unix.SYS_USERFAULTFD, 0, 0, 0)) },
 		"fanotify":     func() { report(errorOf(unix.FanotifyInit(0, 0))) },
-		"watchpoints":  func() { report(errorOf(setWatchpoint())) },
-		"xattr":        func() { report(unix.Fsetxattr(create("f"), "user.a", []byte("b"), 0)) },
+		"dnotify": func() {
+			report(errorOf(unix.FcntlInt(uintptr(must(unix.Open(".", unix.O_RDONLY, 0))), unix.F_NOTIFY, 0)))
+		},
+		"watchpoints": func() { report(errorOf(setWatchpoint())) },
+		"xattr":       func() { report(unix.Fsetxattr(create("f"), "user.a", []byte("b"), 0)) },
 		"io-uring": func() {
 			report(call(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(new([120]byte))), 0)) //nolint:gosec // struct io_uring_params
 		},

@@ -77,6 +77,15 @@ func fileProbes() probes {
 		"sparse-size": func() { report(fstat(sparse()).Blocks * 512 / extent) }, "sparse-seek": seekHoles, "sparse-punch": punchHole,
 		"directory-links": func() { report(os.Mkdir("d", 0o700), stat(".").Nlink) },
 		"tmpfile":         func() { report(errorOf(unix.Open(".", unix.O_TMPFILE|unix.O_RDWR, 0o600))) },
+		"times-1969": func() {
+			create("f")
+			report(unix.UtimesNano("f", []unix.Timespec{{}, {Sec: -9, Nsec: 5}}), stat("f").Mtim)
+		},
+		"sparse-small": func() {
+			report(unix.Ftruncate(must(unix.Open("f", unix.O_RDWR|unix.O_CREAT, 0o600)), 1<<16), stat("f").Blocks)
+		},
+		"reserve":      func() { report(unix.Fallocate(create("f"), unix.FALLOC_FL_KEEP_SIZE, 0, extent), stat("f").Size) },
+		"link-watches": linkWatches, "tmpfs-times": inTmpfs(mappedWrite(unix.Munmap)), "tmpfs-holes": inTmpfs(punchHole),
 		"exchange": func() {
 			write(create("f"), "more")
 			create("g")
@@ -106,6 +115,25 @@ func linkLocks() {
 	check(unix.Flock(create("f"), unix.LOCK_EX))
 	check(os.Link("f", "g"))
 	report(unix.Flock(create("g"), unix.LOCK_EX|unix.LOCK_NB))
+}
+
+func linkWatches() {
+	create("f")
+	check(os.Link("f", "g"))
+	fd := must(unix.InotifyInit1(unix.IN_NONBLOCK))
+	must(unix.InotifyAddWatch(fd, "f", unix.IN_MODIFY))
+	create("g")
+	report(errorOf(read(fd, 1024)))
+}
+
+func inTmpfs(probe func()) func() {
+	return func() {
+		check(os.Mkdir("tmpfs", 0o700))
+		check(unix.Mount("probe", "tmpfs", "tmpfs", 0, ""))
+		check(os.Chdir("tmpfs"))
+		defer func() { check(unix.Unmount(".", unix.MNT_DETACH)) }()
+		probe()
+	}
 }
 
 func entryInodes() {

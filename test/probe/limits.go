@@ -46,6 +46,10 @@ func limitProbes() probes {
 				report(unix.Setrlimit(resource, &unix.Rlimit{}))
 			}
 		},
+		"negative-pid": func() { report(unix.Prlimit(-1, unix.RLIMIT_AS, nil, new(unix.Rlimit))) },
+		"scheduler": func() {
+			report(call(unix.SYS_SCHED_GET_PRIORITY_MIN, 99, 0, 0), call(unix.SYS_SCHED_SETPARAM, 0, 0, 0), call(unix.SYS_SCHED_RR_GET_INTERVAL, 0, 0, 0))
+		},
 		"nice": func() {
 			check(unix.Setpriority(unix.PRIO_PROCESS, os.Getpid(), 19))
 			report(statOf(os.Getpid())[statNice])

@@ -67,6 +67,10 @@ func procProbes() probes {
 		"fdinfo":        hasRows("self/fdinfo/0", "pos flags mnt_id"),
 		"locks":         hasRows("locks", ""),
 		"process":       describeProcess,
+		"mount": func() {
+			check(os.Mkdir("proc", 0o700))
+			report(unix.Mount("probe", "proc", "proc", 0, ""), errorOf(os.ReadFile("proc/vmstat")), unix.Unmount("proc", unix.MNT_DETACH))
+		},
 		"counters": func() {
 			rows := table(string(must(os.ReadFile("/proc/stat"))))
 			report(rows["ctxt"] != "0", rows["processes"] != "0", usage().Minflt > 0)

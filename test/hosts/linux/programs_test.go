@@ -30,7 +30,7 @@ func TestTerminalPrograms(t *testing.T) {
 }
 
 func useBash(c *screen) {
-	c.press("sh -c 'echo $((6*7))s; exec sleep 900'\r", "42s")
+	c.press("echo $((6*7))s >log; tail -f log\r", "42s")
 	c.press("\rexit #", "exit #")
 	c.press("\x03", `\[130\]> `)
 	c.press("cat & wait $!; jobs -l\r", `tty input.*`+prompt)
@@ -61,11 +61,11 @@ func useLess(c *screen) {
 
 func useTmux(c *screen) {
 	c.press(`tmux set -g assume-paste-time 0 \; new "PS1='pane\$?' bash --norc"`+"\r", "pane0")
-	c.press("sh -c 'echo $((6*7))s; exec sleep 900'\r", "42s")
+	c.press("echo $((6*7))s >log; tail -f log\r", "42s")
 	c.press("\x02d", `detached.*`+prompt)
 	c.pauseAndResume()
 	c.attach(c.terminal.Process)
-	c.press("until [ $(tmux display -p '#{pane_current_command}') = sleep ]; do :; done; echo $((6*8))s; tmux attach\r", "48s.*42s")
+	c.press("until [ $(tmux display -p '#{pane_current_command}') = tail ]; do sleep 0.1; done; echo $((6*8))s; tmux attach\r", "48s.*42s")
 	c.press("\r\x03", "pane130")
 	c.press("exit\r", `exited.*`+prompt)
 }
