@@ -1,6 +1,8 @@
 package inodes
 
 import (
+	"reflect"
+
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
@@ -17,7 +19,7 @@ func updateLinks(file vfs.VirtualDentry) {
 	if inode == nil || isDirectory(file.Dentry().Impl()) || private.LinkedNames.Of(inode).Load() <= 1 && !file.Dentry().IsDead() {
 		return
 	}
-	if refs, ok := private.LinkedRefs.Value(inode).Addr().Interface().(interface{ ReadRefs() int64 }); ok && refs.ReadRefs() <= ownRefs {
+	if refs, ok := reflect.TypeAssert[interface{ ReadRefs() int64 }](private.LinkedRefs.Value(inode).Addr()); ok && refs.ReadRefs() <= ownRefs {
 		return
 	}
 	if private.LinkedNames.Of(inode).Load() == 0 || file.Mount().Root() == nil {

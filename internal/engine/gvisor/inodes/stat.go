@@ -97,7 +97,8 @@ func (d *Disk) afterList(call kernel.SyscallFn) kernel.SyscallFn {
 // renumberListing reports whether it has changed the listing, which is untrusted.
 func renumberListing(t *kernel.Task, dir vfs.VirtualDentry, listing []byte) (changed bool) {
 	const lengthAt, typeAt, nameAt = 16, 18, 19 // in struct linux_dirent64
-	for length := 0; len(listing) > nameAt; listing = listing[length:] {
+	var length int
+	for ; len(listing) > nameAt; listing = listing[length:] {
 		if length = int(hostarch.ByteOrder.Uint16(listing[lengthAt:])); length <= nameAt || length > len(listing) {
 			break
 		}
