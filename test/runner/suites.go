@@ -144,7 +144,7 @@ func sandboxParts() []part {
 		{tier: tierFull, paths: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: twoCPUs, timeout: time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "internal/engine/gvisor", "internal/image"}, tag: "hosts", timeout: 20 * time.Minute,
-			tests: []string{"TestIdleClients", "TestHoardingOfSmallObjects", "TestRealBootstrap"},
+			tests: []string{"TestIdleClients", "TestHoardingOfSmallObjects", "TestRealBootstrap", "TestTooManyThreadsIsAnError"},
 		},
 	}
 }
