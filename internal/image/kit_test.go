@@ -130,12 +130,12 @@ func testImage(t *testing.T, layers ...v1.Layer) v1.Image {
 func paths(t *testing.T, s *Store, digest string) []string {
 	t.Helper()
 	var all []string
-	walkImage(t, s, digest, func(at string, _ *reader.Inode) { all = append(all, at) })
+	walkImage(t, s, digest, func(at string, _ *reader.Image, _ *reader.Inode) { all = append(all, at) })
 	slices.Sort(all)
 	return all
 }
 
-func walkImage(t *testing.T, s *Store, digest string, see func(string, *reader.Inode)) {
+func walkImage(t *testing.T, s *Store, digest string, see func(string, *reader.Image, *reader.Inode)) {
 	t.Helper()
 	p, err := s.Path(digest)
 	if err != nil {
@@ -156,7 +156,7 @@ func walkImage(t *testing.T, s *Store, digest string, see func(string, *reader.I
 		if err != nil {
 			t.Fatal(err)
 		}
-		see(at, &ino)
+		see(at, img, &ino)
 		if !ino.IsDir() {
 			return
 		}
@@ -177,7 +177,7 @@ func imageFile(t *testing.T, s *Store, digest, want string) (string, *reader.Ino
 	t.Helper()
 	var data string
 	var found *reader.Inode
-	walkImage(t, s, digest, func(at string, ino *reader.Inode) {
+	walkImage(t, s, digest, func(at string, img *reader.Image, ino *reader.Inode) {
 		if at != want {
 			return
 		}
@@ -185,8 +185,9 @@ func imageFile(t *testing.T, s *Store, digest, want string) (string, *reader.Ino
 		found = &copied
 		if ino.IsSymlink() {
 			data, _ = ino.Readlink()
-		} else if ranges, err := ino.DataRanges(); err == nil && ino.IsRegular() {
-			data = string(ranges[0].Bytes)
+		} else if e, err := ino.MapBlocks(0); err == nil && ino.IsRegular() {
+			content, _ := img.BytesAt(e.ImageOff, ino.Size()) // MapBlocks has checked the range
+			data = string(content)
 		}
 	})
 	return data, found

@@ -177,7 +177,7 @@ func throughGvisor(t *testing.T, file string) map[string]facts {
 		if err != nil {
 			t.Fatalf("inode of %s: %v", at, err)
 		}
-		all[at] = factsOf(t, at, &ino)
+		all[at] = factsOf(t, img, at, &ino)
 		if !ino.IsDir() {
 			return
 		}
@@ -221,7 +221,7 @@ func kindOf(mode uint32) uint8 {
 	}[mode&unix.S_IFMT]
 }
 
-func factsOf(t *testing.T, at string, ino *reader.Inode) facts {
+func factsOf(t *testing.T, img *reader.Image, at string, ino *reader.Inode) facts {
 	t.Helper()
 	f := facts{
 		Mode: uint32(ino.Mode()), UID: ino.UID(), GID: ino.GID(), Size: int64(ino.Size()), Links: ino.Nlink(),
@@ -235,18 +235,18 @@ func factsOf(t *testing.T, at string, ino *reader.Inode) facts {
 		}
 		f.Data = short([]byte(target))
 	case ino.IsRegular():
-		off, err := ino.DataOffset() // gVisor maps files only where this works
-		if err != nil {
-			t.Fatalf("map %s: %v", at, err)
+		e, err := ino.MapBlocks(0)
+		if err != nil || ino.DataLayout() != reader.InodeDataLayoutFlatPlain { // gVisor maps only such files directly
+			t.Fatalf("map %s with layout %d: %v", at, ino.DataLayout(), err)
 		}
-		if off%blockSize != 0 {
-			t.Errorf("%s starts at %d, which is not block-aligned", at, off)
+		if e.ImageOff%blockSize != 0 {
+			t.Errorf("%s starts at %d, which is not block-aligned", at, e.ImageOff)
 		}
-		ranges, err := ino.DataRanges()
+		data, err := img.BytesAt(e.ImageOff, ino.Size())
 		if err != nil {
 			t.Fatalf("read %s: %v", at, err)
 		}
-		f.Data = short(slices.Concat(ranges[0].Bytes, ranges[1].Bytes))
+		f.Data = short(data)
 	}
 	return f
 }
