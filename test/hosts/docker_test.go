@@ -1,6 +1,7 @@
 package hosts_test
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -92,5 +93,19 @@ func TestDocker(t *testing.T) {
 		if _, err := d.Client().ResumeSandbox(t.Context(), s.ID, client.ResumeSandboxRequest{TimeoutSeconds: 900}); err != nil {
 			t.Fatal(err)
 		}
+	}
+	// A container changes its files in generations of forks, each of which packs them. /dev/shm, which is never packed, is the model.
+	for generation := range 3 {
+		change := fmt.Sprintf(`mkdir -p $0/t/%[1]d; cd $0/t; for i in {1..300}; do echo $i >%[1]d/$i; done; rm -f */*%[1]d; busybox ln %[1]d/9 link%[1]d; echo >>0/9`, generation)
+		root("docker exec web bash -c '" + change + "' /work; bash -c '" + change + "' /dev/shm")
+		out, code := d.CLI(t.Context(), "sandbox", "fork", s.ID, "--timeout", "15m")
+		if err := d.Client().KillSandbox(t.Context(), s.ID); err != nil || code != 0 {
+			t.Fatalf("fork: exit code %d, %s; kill: %v", code, out, err)
+		}
+		s.ID = strings.TrimSpace(out)
+	}
+	const list = `bash -c 'cd $0/t; busybox md5sum */* link*' `
+	if got, want := root("docker exec web "+list+"/work"), root(list+"/dev/shm"); got != want {
+		t.Errorf("the container has the files\n%s\nwant\n%s", got, want)
 	}
 }
