@@ -106,10 +106,11 @@ func TestCheckDowngrade(t *testing.T) {
 	}
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3.0")
 	hasAll(t, out, code, 0, "affects no object")
-	id := cliOn(t, m, "sandbox", "rotate-token", cliOn(t, m, "sandbox", "create"))
+	mustRun(t, m, "network", "create", "peers")
+	id := cliOn(t, m, "sandbox", "rotate-token", cliOn(t, m, "sandbox", "create", "--network", "peers"))
 	mustRun(t, m, "sandbox", "snapshot", id, "--name", "newer")
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3")
-	hasAll(t, out, code, 6, id+" accepts its first tokens again", id+" cannot move to another node", "snapshot default newer:default cannot start")
+	hasAll(t, out, code, 6, id+" accepts its first tokens again", id+" may be unreachable", id+" cannot move to another node", "snapshot default newer:default cannot start")
 	for _, release := range []string{"latest", ""} {
 		out, code = try(t, m, "upgrade", "--check-downgrade", release)
 		hasAll(t, out, code, 2, "must be 0.1")

@@ -164,6 +164,7 @@ func (d *downgrade) checkSandboxes(ctx context.Context) error {
 		}
 		rules := &s.Egress
 		d.add(4, d.rotated[s.ID], Loss{"sandbox", s.Project, s.ID, "accepts its first tokens again"})
+		d.add(4, s.NetworkAddress != "" && s.State == "running", Loss{"sandbox", s.Project, s.ID, "may be unreachable until it is paused and resumed, because it is in a network"})
 		d.add(2, len(s.Volumes) > 0, Loss{"sandbox", s.Project, s.ID, "loses its volumes"})
 		d.add(3, len(rules.Allow)+len(rules.Deny)+len(rules.InjectHosts) > 0 || rules.Proxied, Loss{"sandbox", s.Project, s.ID, "loses its outbound rules, and all internet access"})
 	}

@@ -1,7 +1,6 @@
 package mounts
 
 import (
-
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
@@ -18,7 +17,7 @@ import (
 // the mount server to flush the file system, in the same way as for locks.
 
 const (
-	flushFile lockOp = "flush" // from sentries of types.FirstGVisor, whose fsync drops errors
+	flushFile lockOp = "flush"    // from sentries of types.FirstGVisor, whose fsync drops errors
 	flushAll  lockOp = "flushall" // the whole file system
 
 	// flushed is the response for success. It is an error code, because the sentry would cache a successful response.
@@ -92,4 +91,3 @@ func flushServed(ctx context.Context, fs *vfs.Filesystem) error {
 	defer mount.DecRef(ctx)
 	return requestFlush(ctx, vfs.MakeVirtualDentry(mount, top), flushAll)
 }
-
