@@ -132,11 +132,11 @@ func busyTicks(fields []string) (ticks uint64) {
 
 // processTicks sums utime, stime, cutime and cstime in /proc/<pid>/stat. The name before them may contain any character.
 func processTicks(stat string) (ticks uint64) {
-	i := strings.LastIndexByte(stat, ')')
-	if i < 0 {
+	_, after, ok := strings.CutLast(stat, ")")
+	if !ok {
 		return 0
 	}
-	fields := strings.Fields(stat[i+1:])
+	fields := strings.Fields(after)
 	for _, at := range []int{11, 12, 13, 14} {
 		if at < len(fields) {
 			n, _ := strconv.ParseUint(fields[at], 10, 64)

@@ -14,7 +14,7 @@ import (
 )
 
 // Main is the default engine, for guests whose Spec names none.
-type Main interface {
+type Main interface { //nolint:interfacebloat // it only combines the optional interfaces
 	engine.Engine
 	engine.Prestarter
 	engine.Mounter

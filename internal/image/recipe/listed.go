@@ -65,8 +65,8 @@ func (l listed) add(name string, dir bool) (*listedFile, error) {
 		return nil, errdefs.Invalidf("more than %d files and directories; build with `cloister template build`", maxListed)
 	}
 	above := "."
-	if at := strings.LastIndexByte(name, '/'); at >= 0 {
-		above = name[:at]
+	if before, _, ok := strings.CutLast(name, "/"); ok {
+		above = before
 	}
 	parent, err := l.add(above, true)
 	if err != nil {

@@ -116,12 +116,12 @@ func startTicks(pid int) uint64 {
 		return 0
 	}
 	// The second field is the name in parentheses, which can itself contain spaces and parentheses.
-	i := bytes.LastIndexByte(raw, ')')
-	if i < 0 {
+	_, after, ok := bytes.CutLast(raw, []byte{')'})
+	if !ok {
 		return 0
 	}
 	const field = 22 - 3 // counted from the third
-	fields := bytes.Fields(raw[i+1:])
+	fields := bytes.Fields(after)
 	if len(fields) <= field {
 		return 0
 	}

@@ -30,11 +30,11 @@ func (s *Manager) VerifyToken(id types.VolumeID, token string) (TokenClaims, boo
 	if len(s.cfg.Secret) == 0 || !id.Valid() {
 		return TokenClaims{}, false
 	}
-	dot := strings.LastIndexByte(token, '.')
-	if dot < 0 { // version 0.2
+	before, after, ok := strings.CutLast(token, ".")
+	if !ok { // version 0.2
 		return TokenClaims{}, hmac.Equal([]byte(token), []byte(s.sign("volume:"+string(id))))
 	}
-	claims, mac := token[:dot], token[dot+1:]
+	claims, mac := before, after
 	if !hmac.Equal([]byte(mac), []byte(s.sign("volume-token:"+string(id)+":"+claims))) {
 		return TokenClaims{}, false
 	}
