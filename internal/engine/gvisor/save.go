@@ -56,8 +56,10 @@ type saveOp struct {
 	disk *os.File
 	// diskBytes is its usage at the time of the save.
 	diskBytes int64
-	// share means that the guest's disk is reflinked. served means that a file server writes the files, not the sentry.
-	share, served bool
+	// served means that a file server writes the files, not the sentry.
+	served bool
+	// server is that process until the sentry is done with it.
+	server *fileserver.Process
 	// shared is how much of the files was cloned, not copied, in bytes.
 	shared int64
 	mounts []string // the guest's mount paths
@@ -195,12 +197,17 @@ func (s *saveOp) create() error {
 // capture writes everything that must be from one moment.
 func (s *saveOp) capture(ctx context.Context) error {
 	isLayer := s.spec.Kind == engine.SaveLayer
-	if !isLayer && s.g.diskBytes() >= minShared && clonable(s.disk, s.pages()) {
+	share := !isLayer && s.g.diskBytes() >= minShared && clonable(s.disk, s.pages())
+	if s.served = share || isLayer; s.served {
+		if err := s.startServer(ctx); err != nil { // it starts during the flush
+			return err
+		}
+	}
+	if share {
 		// A reflink flushes its source. Flushing first shortens the time that the guest is frozen.
 		if err := s.disk.Sync(); err != nil {
 			return fmt.Errorf("flush the guest's disk: %w", err)
 		}
-		s.share = true
 	}
 	if s.spec.Hold || isLayer || s.writer != nil { // a layer or a base is written after the sentry is done
 		if err := s.e.freeze(ctx, s.g); err != nil {
@@ -263,23 +270,23 @@ func (s *saveOp) layer() (engine.Saved, error) {
 // pages returns the target of the guest's pages.
 func (s *saveOp) pages() *os.File { return s.files[len(s.files)-1] }
 
-// requestSave tells the sentry to write its checkpoint, directly or through a file server.
-func (s *saveOp) requestSave(ctx context.Context) error {
-	s.served = s.share || s.spec.Kind == engine.SaveLayer
-	if !s.served {
-		return s.callSave(ctx, s.files)
-	}
+func (s *saveOp) startServer(ctx context.Context) (err error) {
 	names := map[string]*os.File{}
 	for i, name := range s.names {
 		names[name] = s.files[i]
 	}
-	server, err := fileserver.Receive(ctx, s.fileServerProgram(), names)
-	if err != nil {
-		return err
+	s.server, err = fileserver.Receive(ctx, s.fileServerProgram(), names)
+	return err
+}
+
+// requestSave tells the sentry to write its checkpoint, directly or through a file server.
+func (s *saveOp) requestSave(ctx context.Context) error {
+	if !s.served {
+		return s.callSave(ctx, s.files)
 	}
-	err = s.callSave(ctx, []*os.File{server.Sock})
-	said, serverErr := server.Wait()
-	s.shared = said.Shared
+	err := s.callSave(ctx, []*os.File{s.server.Sock})
+	said, serverErr := s.server.Wait()
+	s.server, s.shared = nil, said.Shared
 	return errors.Join(serverErr, err)
 }
 
@@ -366,6 +373,9 @@ func (s *saveOp) flush() ([]uint32, error) {
 }
 
 func (s *saveOp) close() {
+	if s.server != nil {
+		_ = s.server.Kill() // the save has already failed
+	}
 	if s.writer != nil {
 		s.writer.Close()
 	}

@@ -23,8 +23,6 @@ const (
 	minShortRuns = 128
 	// batchBytes is the length of the new runs.
 	batchBytes = 4 << 20
-	// maxMovedBytes limits the time that one save spends, and the space that it stops sharing with snapshots.
-	maxMovedBytes = 512 << 20
 )
 
 // shortRuns returns the short ranges of allocated pages, in order.
@@ -57,7 +55,7 @@ func (fs *filesystem) defragment(dirs []ptr) {
 		return
 	}
 	buffer := make([]byte, batchBytes+shortRun)
-	for moved := 0; len(parts) > 0 && moved < maxMovedBytes; moved += batchBytes {
+	for len(parts) > 0 {
 		n, err := disk.moveBatch(parts, buffer)
 		if err != nil {
 			return

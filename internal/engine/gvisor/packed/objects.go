@@ -112,6 +112,9 @@ func setChildren(dir ptr, all []ptr) {
 		byName[*private.DentryName.At(c)], *private.DentryPrevious.At(c), *link = c, last, c
 		last, link = c, private.DentryNext.At(c)
 	}
+	if last == nil {
+		byName = nil // gVisor would save an empty map as an object
+	}
 	*link, *private.DirectoryLast.At(dir), *private.DirectoryByName.At(dir) = nil, last, byName
 }
 
