@@ -77,7 +77,11 @@ func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, dest destina
 	reverse := f.reverse
 	reverse.Rewrite, reverse.Transport, reverse.BufferPool = ex.rewrite, ex, ex
 	reverse.ModifyResponse, reverse.ErrorHandler = ex.onResponse, ex.failed
-	reverse.ServeHTTP(w, r.WithContext(ctx))
+	r = r.WithContext(ctx)
+	if ex.upload != nil {
+		r.Body = ex.upload // ReverseProxy closes it, and closing the client's body would wait for a stalled upload
+	}
+	reverse.ServeHTTP(w, r)
 	if ex.fail != nil && ex.uploading() && r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close") // the rest of the upload must not be parsed as a request
 	}

@@ -3,6 +3,7 @@ package filter
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/lib/socket"
@@ -170,7 +172,28 @@ func forward(w http.ResponseWriter, r *http.Request, proxy *httputil.ReverseProx
 		}
 		return nil
 	}
+	r.Body = &upload{body: r.Body}
 	proxy.ServeHTTP(w, r)
+}
+
+// upload is a request's body that ReverseProxy may close. Closing the original would wait for a client that has stopped sending.
+type upload struct {
+	body   io.Reader
+	closed atomic.Bool
+}
+
+// Read reads from the client.
+func (u *upload) Read(p []byte) (int, error) {
+	if u.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	return u.body.Read(p)
+}
+
+// Close makes later reads fail.
+func (u *upload) Close() error {
+	u.closed.Store(true)
+	return nil
 }
 
 // rewrite addresses a request to the name, and restores what ReverseProxy removes on behalf of a server.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
@@ -51,5 +52,6 @@ func TestSlowBody(t *testing.T) {
 		_ = client.Close()
 		close(l.conns) // ends Serve, which Close waits for
 		_ = srv.Close()
+		<-time.After(time.Second) // net/http lingers before it closes a connection with unread data
 	})
 }
