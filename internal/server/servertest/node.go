@@ -218,7 +218,7 @@ func (n *Node) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1
 	b := &agentv1.Sandbox{
 		Id: string(types.NewSandboxID(n.ID)), NodeId: string(n.ID), TemplateId: req.GetTemplateId(), TemplateName: req.GetTemplateName(),
 		State: agentv1.State_STATE_RUNNING, Generation: 1, Resources: req.GetResources(), Metadata: req.GetMetadata(),
-		StartedAt: timestamppb.New(now), EndAt: endAt(now, req.GetTimeout()), Secure: req.GetSecure(),
+		StartedAt: timestamppb.New(now), EndAt: endAt(now, req.GetTimeout()), Secure: req.GetSecure(), EngineVersion: n.EngineVersion,
 		AllowInternet: req.GetAllowInternet(), GuestVersion: GuestVersion,
 		AutoPause: req.GetAutoPause(), AutoPauseKind: req.GetAutoPauseKind(), AutoResume: req.GetAutoResume(), Timeout: req.GetTimeout(), ImageDigest: req.GetImageDigest(),
 		IdleTimeout: req.GetIdleTimeout(), FirstTimeout: req.GetTimeout(), Ports: req.GetPorts(), Project: req.GetProject(), Volumes: req.GetVolumes(), Engine: req.GetEngine(),
