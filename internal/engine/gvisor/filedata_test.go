@@ -52,3 +52,14 @@ func TestMappedWritesAdvanceTimesInVolumes(t *testing.T) {
 	g.stop()
 	g.clone(dir).want("disk store /data/file", "<nil>")
 }
+
+func TestRemovedACLStaysRemoved(t *testing.T) {
+	g := newPageLab(t, newTestEnv(t)).boot(128)
+	g.want("mkdir /srv/new", "<nil>")
+	for _, step := range []string{"grant", "revoke"} {
+		g.want("disk "+step+" /srv/new", "<nil>")
+		dir, _ := g.save(t, g.e, g.spec.ID, engine.SaveSpec{Kind: engine.SaveFiles})
+		g = g.clone(dir)
+	}
+	g.want("disk noacl /srv/new", "<nil>")
+}

@@ -78,11 +78,22 @@ func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
 func renumberWritten(dentry any) {
 	inode := private.TmpfsInode.Get(dentry)
 	*private.InodeIno.Of(inode) |= firstWritten // hard links share an inode
+	dropACLCopies(inode)
 	if dir := *private.InodeImpl.Of(inode); private.TmpfsChildren.In(dir) {
 		for _, child := range private.TmpfsChildren.Value(dir).Seq2() {
 			renumberWritten(child.Interface())
 		}
 	}
+}
+
+// dropACLCopies removes the plain attributes that gVisor loads next to a file's ACLs. The next save would turn them into ACLs again, even
+// if the guest has removed those.
+func dropACLCopies(inode any) {
+	xattrs := private.InodeXattrs.Of(inode)
+	raw := xattrs.RawXattrs()
+	delete(raw, linux.XATTR_NAME_POSIX_ACL_ACCESS)
+	delete(raw, linux.XATTR_NAME_POSIX_ACL_DEFAULT)
+	xattrs.SetRawXattrs(raw)
 }
 
 // renumberCached renumbers a tree of the overlay's dentries.

@@ -16,7 +16,7 @@ func checkDisk(args []string) (failure any) {
 	defer func() { failure = recover() }()
 	map[string]func(string){
 		"map": mapClean, "store": storeMapped, "endings": storeInChildren, "link": openLink, "relink": changeLink,
-		"holes": checkHoles, "punch": punchWhileMapped, "listing": checkListing,
+		"holes": checkHoles, "punch": punchWhileMapped, "listing": checkListing, "grant": grantACL, "revoke": revokeACL, "noacl": checkNoACL,
 	}[args[0]](args[1])
 	return nil
 }
@@ -197,5 +197,30 @@ func checkListing(path string) {
 	for b = b[:valueOf(unix.Getdents(valueOf(unix.Open(path, unix.O_RDONLY, 0)), b))]; len(b) > 0; b = b[binary.NativeEndian.Uint16(b[16:]):] {
 		name := unix.ByteSliceToString(b[19:])
 		expect(binary.NativeEndian.Uint64(b) == statPath(path+"/"+name).Ino, name)
+	}
+}
+
+var aclNames = []string{"system.posix_acl_access", "system.posix_acl_default"}
+
+// grantACL opens a directory to user 7.
+func grantACL(path string) {
+	const version, owner, user, group, mask, other, all = 2, 1, 2, 4, 16, 32, 7 << 16
+	acl := valueOf(binary.Append(nil, binary.LittleEndian, []int32{version, owner | all, -1, user | all, 7, group, -1, mask | all, -1, other, -1}))
+	for _, name := range aclNames {
+		succeed(unix.Setxattr(path, name, acl, 0))
+	}
+}
+
+func revokeACL(path string) {
+	for _, name := range aclNames {
+		expect(valueOf(unix.Getxattr(path, name, nil)) > 0)
+		succeed(unix.Removexattr(path, name))
+	}
+}
+
+func checkNoACL(path string) {
+	for _, name := range aclNames {
+		_, err := unix.Getxattr(path, name, nil)
+		expect(err == unix.ENODATA, name, err)
 	}
 }
