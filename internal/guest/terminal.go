@@ -30,6 +30,9 @@ func openPTY() (master, slave *os.File, err error) {
 	if err == nil {
 		err = unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)
 	}
+	if err == nil {
+		err = setUTF8(fd)
+	}
 	var other int
 	name := "/dev/pts/" + strconv.FormatUint(uint64(number), 10)
 	if err == nil {
@@ -63,4 +66,14 @@ func winsize(size *process.PTY_Size) *unix.Winsize {
 		return uint16(min(n, math.MaxUint16))
 	}
 	return &unix.Winsize{Col: clamp(size.GetCols(), defaultCols), Row: clamp(size.GetRows(), defaultRows)}
+}
+
+// setUTF8 makes a terminal erase whole UTF-8 characters, as terminal emulators do.
+func setUTF8(fd int) error {
+	modes, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	if err != nil {
+		return err
+	}
+	modes.Iflag |= unix.IUTF8
+	return unix.IoctlSetTermios(fd, unix.TCSETS, modes)
 }

@@ -30,6 +30,11 @@ func TestTerminal(t *testing.T) {
 	must(t, err)
 	send("stty size\n")
 	shows("65535 132")
+	send("stty -a\n")
+	shows("iutf8")
+	if strings.Contains(s.pty.String(), "-iutf8") {
+		t.Error("backspace erases bytes instead of UTF-8 characters")
+	}
 	_, err = a.proc.SendInput(t.Context(), &process.SendInputRequest{Process: byPID(s.pid), Input: &process.ProcessInput{Input: &process.ProcessInput_Stdin{Stdin: []byte("x")}}})
 	wantCode(t, err, connect.CodeFailedPrecondition, "pty input")
 	_, err = a.proc.CloseStdin(t.Context(), &process.CloseStdinRequest{Process: byPID(s.pid)})
