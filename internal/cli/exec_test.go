@@ -111,6 +111,21 @@ func TestExecSandboxEnds(t *testing.T) {
 	}
 }
 
+func TestExecSandboxPauses(t *testing.T) {
+	for flag, want := range map[string]string{"--files=false": "the command continues", "--files": "the command was terminated"} {
+		w := newWorld(t)
+		w.guest.run = func(*fakeProcess) (*process.ProcessEvent_EndEvent, error) {
+			if r := w.do("sandbox", "pause", flag, w.id); r.code != 0 {
+				t.Error(r.err)
+			}
+			return nil, errCut
+		}
+		if r := w.do("sandbox", "exec", w.id, "x"); r.code != 1 || !strings.Contains(r.err, want) {
+			t.Errorf("%s: %+v", flag, r)
+		}
+	}
+}
+
 func TestExecInterrupted(t *testing.T) {
 	w := newWorld(t)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -3,6 +3,7 @@ package clientconn
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -79,6 +80,12 @@ func (c *Conn) Open(ctx context.Context, s client.Sandbox, user string) (*Guest,
 // Do sends a request to the agent. A non-2xx response is a *client.APIError.
 func (g *Guest) Do(req *http.Request) (*http.Response, error) { return success(g.http.Do(req)) }
 
+// States in which a sandbox may still have its processes.
+var (
+	errPaused  = errors.New("paused")
+	errPausing = errors.New("pausing")
+)
+
 // stoppedError returns an error that describes the sandbox's state, or nil if it is running or the state is unknown.
 func (g *Guest) stoppedError(ctx context.Context) error {
 	const timeout = 2 * time.Second // the API learns of a stop with a short delay
@@ -91,6 +98,10 @@ func (g *Guest) stoppedError(ctx context.Context) error {
 			return fmt.Errorf("sandbox %s has ended", g.Sandbox.ID)
 		case err != nil:
 			return nil
+		case s.State == "paused" && s.PausedKind != "files":
+			return fmt.Errorf("sandbox %s is %w%s", s.ID, errPaused, because(s.Reason))
+		case s.State == "pausing":
+			return fmt.Errorf("sandbox %s is %w%s", s.ID, errPausing, because(s.Reason))
 		case s.State != "running":
 			return fmt.Errorf("sandbox %s is %s%s", s.ID, s.State, because(s.Reason))
 		}

@@ -87,7 +87,12 @@ func (s *session) cut(ctx context.Context, err error) error {
 	if e, ok := errors.AsType[*connect.Error](err); ok && connect.IsWireError(e) {
 		return startError(err)
 	}
-	if fate := s.guest.stoppedError(ctx); fate != nil {
+	switch fate := s.guest.stoppedError(ctx); {
+	case errors.Is(fate, errPaused):
+		return fmt.Errorf("%w; the command continues when the sandbox resumes", fate)
+	case errors.Is(fate, errPausing):
+		return fmt.Errorf("%w; the command continues when the sandbox resumes, unless only its files are saved", fate)
+	case fate != nil:
 		return fmt.Errorf("%w; the command was terminated with it", fate)
 	}
 	if err != nil {
