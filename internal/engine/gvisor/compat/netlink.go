@@ -1,6 +1,10 @@
 package compat
 
 import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/log"
@@ -36,6 +40,10 @@ func installRouteProtocol() {
 
 // ProcessMessage implements netlink.Protocol.
 func (p *routeProtocol) ProcessMessage(ctx context.Context, s *netlink.Socket, m *nlmsg.Message, out *nlmsg.MessageSet) *syserr.Error {
+	// gVisor restores a namespace with loopback addresses, even if a process such as bubblewrap was only about to add them.
+	if !s.NetworkNamespace().IsRoot() && addsLoopback(m) {
+		m = withoutExcl(m)
+	}
 	err := p.gvisorRoutes.ProcessMessage(ctx, s, m, out)
 	inner, ok := s.Stack().(*netstack.Stack)
 	if !ok || err != nil {
@@ -54,4 +62,33 @@ func (p *routeProtocol) ProcessMessage(ctx context.Context, s *netlink.Socket, m
 		}
 	}
 	return nil
+}
+
+// addsLoopback reports whether a message adds a loopback address to the loopback interface.
+func addsLoopback(m *nlmsg.Message) bool {
+	var ifa linux.InterfaceAddrMessage
+	if m.Header().Type != linux.RTM_NEWADDR {
+		return false
+	}
+	rest, ok := m.GetData(&ifa)
+	if !ok || ifa.Index != linux.LOOPBACK_IFINDEX {
+		return false
+	}
+	attrs, ok := rest.Parse()
+	if !ok {
+		return false
+	}
+	addr, ok := netip.AddrFromSlice(attrs[linux.IFA_LOCAL])
+	return ok && addr.IsLoopback()
+}
+
+// withoutExcl returns the message without NLM_F_EXCL, so that adding an existing address succeeds.
+func withoutExcl(m *nlmsg.Message) *nlmsg.Message {
+	const flags = 6 // offset in the header
+	buf := slices.Clone(m.Buffer())
+	binary.NativeEndian.PutUint16(buf[flags:], m.Header().Flags&^linux.NLM_F_EXCL)
+	if changed, _, ok := nlmsg.ParseMessage(buf); ok {
+		return changed
+	}
+	return m
 }
