@@ -17,8 +17,9 @@ type Record struct {
 
 	// Warm means that the sandbox was prestarted and is not claimed yet. Its state is creating until it is.
 	Warm bool `json:"warm,omitempty"`
-	// Ready means that the guest agent of a warm sandbox has responded.
-	Ready bool `json:"ready,omitempty"`
+	// Ready means that the guest agent of a warm sandbox has responded. Releases before 0.4 use another key, so after a downgrade they
+	// discard the sandbox. 0.2 would otherwise hand it out, and then fail to resume it with its older gVisor.
+	Ready bool `json:"warm_ready,omitempty"`
 	// Source is the checkpoint that the sandbox was started from. It is empty if the sandbox booted from its image.
 	Source string `json:"source,omitempty"`
 	// Ancestors are the checkpoints and sandboxes from which the sandbox has inherited files, nearest first.
