@@ -166,9 +166,14 @@ func (f *fixture) start(t *testing.T, r createRequest) *subject {
 
 func (s *subject) startProbe(t *testing.T) {
 	t.Helper()
-	if out, code := s.cluster.Server.CLI(t.Context(), "--project", project, "sandbox", "exec", "-u", "root", s.ID, "/bin/probe >/dev/null 2>&1 &"); code != 0 {
+	if out, code := s.cluster.Server.CLI(t.Context(), "--project", project, "sandbox", "exec", "-u", "root", s.ID, "/bin/probe >/tmp/probe.log 2>&1 &"); code != 0 {
 		t.Fatalf("start the probe: exit code %d, %s", code, out)
 	}
+	defer func() {
+		if t.Failed() {
+			t.Log(s.cluster.Server.CLI(t.Context(), "--project", project, "sandbox", "exec", s.ID, "cat /tmp/probe.log /proc/[0-9]*/stat /proc/net/tcp*"))
+		}
+	}()
 	s.eventually(t, "ok", "", "ok")
 }
 
