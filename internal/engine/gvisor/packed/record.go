@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 )
@@ -90,6 +91,7 @@ func (w *writer) entry(e *entry) {
 
 var errMalformed = errors.New("the record is malformed")
 
+// parse decodes a record, which must not change afterwards.
 func parse(record []byte) (entries []entry, err error) {
 	for r := (reader{rest: record}); len(r.rest) > 0; {
 		if entries = append(entries, r.entry()); r.failed {
@@ -131,11 +133,15 @@ func (r *reader) count() uint64 {
 	return min(n, uint64(len(r.rest)))
 }
 
+// text shares a long string with the record. With copies, a directory of large attributes would need twice the guest's allowance.
 func (r *reader) text() string {
+	const long = 512
 	n := r.count()
-	s := string(r.rest[:n])
-	r.rest = r.rest[n:]
-	return s
+	b := r.rest[:n]
+	if r.rest = r.rest[n:]; n < long {
+		return string(b)
+	}
+	return unsafe.String(&b[0], n) //nolint:gosec // parse owns the record
 }
 
 func (r *reader) entry() entry {
