@@ -307,16 +307,17 @@ func (s *startOp) spawn(ctx context.Context, files []*os.File, numbered map[int]
 	parent, done := s.launcher()
 	defer done()
 	err := s.killable(ctx, func() (err error) {
-		s.sandbox, err = parent.create(req, files, numbered, group)
+		if s.sandbox, err = parent.create(req, files, numbered, group); err != nil {
+			return err
+		}
+		if s.proc, err = openProcess(s.sandbox.PID, 0); err == nil { // also if ctx is done, so that the rollback waits for it
+			s.proc.parent = parent
+		}
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("start sentry %s: %w", s.spec.ID, err)
 	}
-	if s.proc, err = openProcess(s.sandbox.PID, 0); err != nil {
-		return fmt.Errorf("open sentry %s: %w", s.spec.ID, err)
-	}
-	s.proc.parent = parent
 	if err := s.e.cgroups.Move(s.spec.ID, s.proc.PID); err != nil {
 		return fmt.Errorf("start sentry %s: %w", s.spec.ID, err)
 	}

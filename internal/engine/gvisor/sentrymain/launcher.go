@@ -45,7 +45,9 @@ func runLauncher() error {
 	// A sentry inherits the size of the descriptor table. Growing it later would wait for an RCU grace period, which takes over 10 ms.
 	_, _ = unix.FcntlInt(0, unix.F_DUPFD_CLOEXEC, highDescriptor) // only an optimization
 	sentries, servers := &children{statuses: map[int]unix.WaitStatus{}}, mounts.NewServers("/proc/self/exe")
-	go sentries.watch()
+	exits := make(chan os.Signal, 1)
+	signal.Notify(exits, unix.SIGCHLD) // before the first child can exit
+	go sentries.watch(exits)
 	for {
 		c := &startCall{sentries: sentries, servers: servers}
 		files, err := ipc.Receive(conn, &c.StartRequest)
@@ -98,10 +100,8 @@ type children struct {
 // maxStatuses limits the stored exit statuses.
 const maxStatuses = 4096
 
-func (c *children) watch() {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, unix.SIGCHLD)
-	for range signals {
+func (c *children) watch(exits <-chan os.Signal) {
+	for range exits {
 		c.mu.Lock()
 		c.reap()
 		c.mu.Unlock()

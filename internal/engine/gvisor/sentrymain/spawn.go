@@ -65,7 +65,7 @@ func (c *command) own(f *os.File, err error) *os.File {
 	return f
 }
 
-// spawn starts a sentry and waits until it is ready. After an error, the daemon kills what is left.
+// spawn starts a sentry and waits until it is ready. After an error, no process is left.
 func spawn(r *sentryproto.StartRequest, files []*os.File) (*sentryproto.Sentry, error) {
 	conf, err := sentryproto.ParseConf(r.Flags)
 	if err != nil {
@@ -80,16 +80,27 @@ func spawn(r *sentryproto.StartRequest, files []*os.File) (*sentryproto.Sentry, 
 	ready, theirs, err := os.Pipe()
 	defer func() { _ = ready.Close() }() // read-only
 	c.args.Ready = c.pass(c.own(theirs, err))
-	if s.PID, err = c.start(r.Spec); err != nil {
+	if err := c.start(r.Spec); err != nil {
 		return nil, err
 	}
-	if _, err := ready.Read(make([]byte, 1)); err != nil {
-		return nil, fmt.Errorf("the sentry exited during its start: %w", err)
-	}
-	if err := unmountProc(s.PID); err != nil {
-		return nil, fmt.Errorf("unmount /proc of the sentry: %w", err)
+	s.PID = c.Process.Pid
+	defer func() { _ = c.Process.Release() }() // children.reap waits for it
+	if err := awaitReady(ready, s.PID); err != nil {
+		_ = c.Process.Kill()    // it may have exited
+		_, _ = c.Process.Wait() // children.reap may be first
+		return nil, err
 	}
 	return s, nil
+}
+
+func awaitReady(ready *os.File, pid int) error {
+	if _, err := ready.Read(make([]byte, 1)); err != nil {
+		return fmt.Errorf("the sentry exited during its start: %w", err)
+	}
+	if err := unmountProc(pid); err != nil {
+		return fmt.Errorf("unmount /proc of the sentry: %w", err)
+	}
+	return nil
 }
 
 // newCommand returns a command with the daemon's files. The sentry has the capabilities to set up its root, within its own user namespace.
@@ -147,19 +158,18 @@ func listen(path string) (*os.File, error) {
 }
 
 // start starts the process in the guest's network namespace, or in an empty one. It closes the launcher's files.
-func (c *command) start(spec *specs.Spec) (pid int, err error) {
+func (c *command) start(spec *specs.Spec) error {
 	defer closefds.All(c.opened)
 	args, err := json.Marshal(c.args)
 	if err := errors.Join(c.err, err); err != nil {
-		return 0, err
+		return err
 	}
 	c.Args = []string{sentryproto.SentryName, "--bundle=" + c.args.Bundle, string(args), c.args.ID}
 	network, _ := specutils.GetNS(specs.NetworkNamespace, spec)
 	if err := specutils.StartInNS(c.Cmd, []specs.LinuxNamespace{{Type: specs.NetworkNamespace, Path: network.Path}}); err != nil {
-		return 0, fmt.Errorf("execute the sentry: %w", err)
+		return fmt.Errorf("execute the sentry: %w", err)
 	}
-	pid = c.Process.Pid
-	return pid, c.Process.Release() // children.reap waits for it
+	return nil
 }
 
 // unmountProc unmounts /proc in the mount namespace of a sentry, which has dropped the capability to do so.
