@@ -119,7 +119,7 @@ func (l *Lock) write() error {
 }
 
 // Release unlocks the directory.
-func (l *Lock) Release() { _ = l.file.Close() } // closing drops the lock; nothing else can be done about an error
+func (l *Lock) Release() { _ = lockfile.Release(l.file) } // nothing can be done about an error
 
 // HolderOf returns the process that has locked the data directory. If it is not locked, HolderOf returns the last known holder and false.
 func HolderOf(dir string) (Holder, bool) {
@@ -127,7 +127,7 @@ func HolderOf(dir string) (Holder, bool) {
 	if err != nil {
 		return Holder{}, false
 	}
-	defer func() { _ = f.Close() }()
+	defer func() { _ = lockfile.Release(f) }()
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err == nil {
 		return readHolder(dir), false
 	}

@@ -68,3 +68,21 @@ func TestLockOutlivesItsHolder(t *testing.T) {
 	}
 	held.Release()
 }
+
+// A forked child has a duplicate of each descriptor until it calls exec.
+func TestReleaseDuringAFork(t *testing.T) {
+	dir := t.TempDir()
+	l, err := Acquire(t.Context(), dir, "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	inherited, err := unix.FcntlInt(l.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Close(inherited) }()
+	l.Release()
+	if _, held := HolderOf(dir); held {
+		t.Error("the directory is still locked")
+	}
+}

@@ -41,3 +41,8 @@ func Wait(ctx context.Context, f *os.File, onWait func()) error {
 	}
 	return err
 }
+
+// Release unlocks and closes f. After a close alone, a child that was just forked would hold the lock until it calls exec.
+func Release(f *os.File) error {
+	return errors.Join(os.NewSyscallError("flock", unix.Flock(int(f.Fd()), unix.LOCK_UN)), f.Close())
+}

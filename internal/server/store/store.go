@@ -16,6 +16,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/lockfile"
 )
 
 // sizeCheckEvery is how often Run compares the store's size with its limit.
@@ -101,20 +102,20 @@ func openWith(ctx context.Context, cfg Config, start func(context.Context, Confi
 		return nil, err
 	}
 	if err := discardIncompleteStart(cfg.Dir, cfg.Logger); err != nil {
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, lockfile.Release(lock))
 	}
 	seal, err := openSealer(filepath.Join(cfg.Dir, masterKeyName), isNew(cfg.Dir))
 	if err != nil {
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, lockfile.Release(lock))
 	}
 	ReleaseSpare(cfg.Dir)
 	e, err := start(ctx, cfg)
 	if err != nil {
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, lockfile.Release(lock))
 	}
 	if err := markBooted(cfg.Dir); err != nil {
 		e.Close()
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, lockfile.Release(lock))
 	}
 	if err := reserve(cfg.Dir); err != nil {
 		cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "disk space for the cluster store not reserved", slog.Any("err", err))
@@ -248,7 +249,7 @@ func (s *Store) Close() error {
 	}
 	if s.lock != nil {
 		s.etcd.Close()
-		err = errors.Join(err, s.lock.Close())
+		err = errors.Join(err, lockfile.Release(s.lock))
 	}
 	if err != nil {
 		return fmt.Errorf("close store: %w", err)
