@@ -117,6 +117,7 @@ func InstallPackages(tb testing.TB, dir string) {
 
 // build compiles the command in dir without cgo and copies it to the path to. A binary that is already in the directory $TEST_PROGRAMS
 // counts as current: the runner starts with an empty directory, and a host without Go with a full one.
+// The commands' directories must therefore have distinct names.
 func build(tb testing.TB, dir, to string) {
 	tb.Helper()
 	name := filepath.Base(dir)

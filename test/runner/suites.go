@@ -90,7 +90,7 @@ func linuxParts() []part {
 		{tier: tierIntegration, paths: hosts("linux/"), weight: oneCPU, timeout: hostTimeout},
 		{
 			tier: tierSlow, paths: []string{"test/hosts/linux"}, tests: []string{"TestDifferencesOfQEMU"}, weight: oneCPU, timeout: 30 * time.Minute,
-			inputs: []string{"docs/reference/linux-differences.md", "internal/engine/qemu", "test/hosts/linux", "test/probe"},
+			inputs: []string{"docs/reference/linux-differences.md", "internal/engine/qemu", "test/hosts/linux", "test/linuxprobe"},
 		},
 	}
 }

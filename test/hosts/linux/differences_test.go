@@ -25,11 +25,11 @@ func TestDifferencesOfQEMU(t *testing.T) {
 	testDifferences(t, "qemu", "VM sandboxes", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
 }
 
-// testDifferences runs test/probe before, across and after a pause. Exactly the probes that a section of the page names must differ from the host.
+// testDifferences runs test/linuxprobe before, across and after a pause. Exactly the probes that a section of the page names must differ from the host.
 func testDifferences(t *testing.T, engine, section string, flags ...string) {
 	t.Helper()
 	harness.NeedRoot(t)
-	tree := harness.Tree(t, "../../probe")
+	tree := harness.Tree(t, "../../linuxprobe")
 	s := newSandbox(t, tree, engine, flags...)
 	want, listed := onHost(t, tree), listedIn(t, section, s.run("uname -r"))
 	for _, name := range listed {
@@ -37,11 +37,11 @@ func testDifferences(t *testing.T, engine, section string, flags ...string) {
 			t.Errorf("%s lists %s, which is not a probe", page, name)
 		}
 	}
-	before := s.run("probe all")
-	s.run("{ probe hold; : >held >finished; } >log 2>&1 & until [ -e held ]; do sleep 0.1; done")
+	before := s.run("linuxprobe all")
+	s.run("{ linuxprobe hold; : >held >finished; } >log 2>&1 & until [ -e held ]; do sleep 0.1; done")
 	s.pauseAndResume()
 	across := s.run(": >resumed; until [ -e finished ]; do sleep 0.1; done; cat log")
-	for when, got := range map[string]map[string]string{"before": parse(t, before+across), "after": parse(t, s.run("probe all")+across)} {
+	for when, got := range map[string]map[string]string{"before": parse(t, before+across), "after": parse(t, s.run("linuxprobe all")+across)} {
 		for _, name := range slices.Sorted(maps.Keys(want)) {
 			switch known := slices.Contains(listed, name); {
 			case got[name] != want[name] && !known:
@@ -57,7 +57,7 @@ func testDifferences(t *testing.T, engine, section string, flags ...string) {
 func onHost(t *testing.T, tree string) map[string]string {
 	t.Helper()
 	const script = `mount -t proc probes /proc; mount -t tmpfs probes "$1"; cd "$1"; "$2" all; : >resumed; "$2" hold; :`
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", t.TempDir(), filepath.Join(tree, "bin", "probe"))
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", t.TempDir(), filepath.Join(tree, "bin", "linuxprobe"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}
 	out, err := cmd.CombinedOutput()
 	if err != nil {

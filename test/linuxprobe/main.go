@@ -1,11 +1,11 @@
-// Command probe prints how the kernel behaves, as one line of the form NAME: RESULT per probe. test/hosts/linux compares the results of
+// Command linuxprobe prints how the kernel behaves, as one line of the form NAME: RESULT per probe. test/hosts/linux compares the results of
 // a host and a sandbox.
 //
 // A result must not depend on the kernel's version, the file system or the load. So a probe waits for events, and never concludes anything
 // from a delay. Each runs as root, in its own process, session and directory. It needs sh, cat and sleep.
 //
-//	probe all [PREFIX]   run the probes below the working directory
-//	probe hold           create state, write the file "held", wait for the file "resumed", and report what is left of the state
+//	linuxprobe all [PREFIX]   run the probes below the working directory
+//	linuxprobe hold           create state, write the file "held", wait for the file "resumed", and report what is left of the state
 package main
 
 import (
@@ -65,7 +65,7 @@ func main() {
 	case "parent":
 		actAsParent(args[1])
 	default:
-		panic("usage: probe all [PREFIX] | hold")
+		panic("usage: linuxprobe all [PREFIX] | hold")
 	}
 }
 
