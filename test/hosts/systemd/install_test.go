@@ -117,6 +117,12 @@ func TestClonedNode(t *testing.T) {
 	}
 	n1.ok("cloister down")
 	clone.ok("cloister down; cloister resume", "two hosts have the same identity")
+	events := func() int {
+		return strings.Count(srv.ok("cloister events --type member_duplicated"), "two hosts claim")
+	}
+	if n := events(); n != 1 {
+		t.Errorf("%d events, want one", n)
+	}
 	srv.ok("cloister down; cloister resume")
 	clone.ok("cloister down; cloister resume", "two hosts have the same identity")
 	n1.ok("cloister resume")
@@ -125,11 +131,12 @@ func TestClonedNode(t *testing.T) {
 	srv.await("cloister node ls", `(?s)clone\s+ready.*n1\s+ready`)
 
 	// A node that lost power is not a copy of itself, although the server has not noticed the end of its link.
+	before := events() // the restarted server may have reported the copy again
 	n1.Reboot()
 	n1.ok("cloister resume")
 	n1.await("cloister status", "connected\n")
-	if out := srv.ok("cloister events --type member_duplicated"); strings.Count(out, "two hosts claim") != 1 {
-		t.Errorf("want one event:\n%s", out)
+	if events() != before {
+		t.Error("the rebooted node was reported as a copy")
 	}
 }
 
