@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 )
 
@@ -120,6 +121,7 @@ type Drain struct {
 	DoneAt time.Time `json:"done_at,omitzero"`
 	Error  string    `json:"error,omitempty"`
 	Force  bool      `json:"force"`
+	All    bool      `json:"all,omitempty"`
 	// Moved, Ended and Left count the moved, killed and remaining sandboxes.
 	Moved int `json:"moved"`
 	Ended int `json:"ended"`
@@ -147,6 +149,8 @@ type DrainNodeRequest struct {
 	// Force kills the sandboxes that cannot move.
 	Force  bool   `json:"force,omitempty"`
 	Reason string `json:"reason,omitempty"`
+	// All also moves the VMs, and the local volumes that sandboxes mount.
+	All bool `json:"all,omitempty"`
 }
 
 // DrainNode starts to move a node's sandboxes to other nodes, and returns immediately. [Client.GetNode] reports the progress.
@@ -154,6 +158,24 @@ func (c *Client) DrainNode(ctx context.Context, idOrName string, d DrainNodeRequ
 	var out Node
 	_, err := c.call(ctx, http.MethodPost, "/v1/nodes/"+url.PathEscape(idOrName)+"/drain", d, &out)
 	return out, err
+}
+
+// DrainStep is what a drain would do with one object.
+type DrainStep struct {
+	// Kind is sandbox, volume or vm.
+	Kind string `json:"kind"`
+	ID   string `json:"id"`
+	Name string `json:"name,omitempty"`
+	// Action is move, stay or kill.
+	Action string `json:"action"`
+	// Reason is why the object would not move.
+	Reason string `json:"reason,omitempty"`
+}
+
+// PlanDrain returns what [Client.DrainNode] would do now. It uses only the fields All and Force, and changes nothing.
+func (c *Client) PlanDrain(ctx context.Context, idOrName string, d DrainNodeRequest) ([]DrainStep, error) {
+	query := url.Values{"all": {strconv.FormatBool(d.All)}, "force": {strconv.FormatBool(d.Force)}}
+	return get[[]DrainStep](ctx, c, "/v1/nodes/"+url.PathEscape(idOrName)+"/drain-plan?"+query.Encode())
 }
 
 // RemoveNode removes a node from the cluster. With force, it also removes a node that has sandboxes, which are killed.

@@ -229,7 +229,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
-	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes)
+	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,

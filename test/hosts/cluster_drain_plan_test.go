@@ -17,9 +17,9 @@ func TestDrainPlan(t *testing.T) {
 	run("vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
 
 	out, code := try(t, m, "node", "drain", m.Name, "--dry-run")
-	hasAll(t, out, code, 0, plain, "sandbox "+mounter+" stays", "VM one stays", "volume busy stays", "volume idle moves", "no other node is ready")
+	hasAll(t, out, code, 0, "sandbox "+plain+" stays: no other node", "sandbox "+mounter+" stays", "volume busy stays: sandbox "+mounter, "volume idle stays", "VM one stays", "no other node is ready")
 	out, code = try(t, m, "node", "drain", m.Name, "--dry-run", "--force")
-	hasAll(t, out, code, 0, "sandbox "+mounter+" is killed", "volume busy moves")
+	hasAll(t, out, code, 0, "sandbox "+mounter+" is killed", "volume busy stays: no other node")
 	if out, _ = m.CLI(t.Context(), "node", "drain", m.Name, "--dry-run", "-o", "json"); strings.Contains(out, mounter) {
 		t.Errorf("a sandbox with a volume would move: %s", out)
 	}

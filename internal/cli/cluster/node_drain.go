@@ -31,14 +31,16 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 		Use:   "drain NODE",
 		Short: "Move a node's sandboxes to other nodes",
 		Long: "Cordon a node and move its running and paused sandboxes to other nodes.\n\n" +
+			"Sandboxes with volumes move if another node can reach those. --all also moves the VMs, and the local\n" +
+			"volumes that sandboxes mount. Those sandboxes are paused during the copy.\n\n" +
 			"The command shows progress until the node is drained. Interrupting it does not stop the drain. To\n" +
 			"cancel the drain, run `cloister node uncordon`.",
-		Example:           "  cloister node drain node-1\n  cloister node drain node-1 --timeout 10m --force",
+		Example:           "  cloister node drain node-1\n  cloister node drain node-1 --all --dry-run\n  cloister node drain node-1 --timeout 10m --force",
 		Args:              command.Exactly(1, "one node, by name or ID"),
 		ValidArgsFunction: nc.Complete(1, nodeNames),
 		RunE: func(c *cobra.Command, args []string) error {
 			if dryRun {
-				return sandboxes.DrainList(c.Context(), nc.App, args[0], d.Force)
+				return sandboxes.DrainList(c.Context(), nc.App, args[0], d)
 			}
 			if d.Force && !c.Flags().Changed("timeout") {
 				timeout = 0
@@ -50,6 +52,7 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 	config.DurationVar(c.Flags(), &timeout, "timeout", defaultDrainTimeout, "time limit; remaining sandboxes stay, unless --force kills them; 0 means no limit\n(--force without --timeout has no limit, and immediately kills those that cannot move)")
 	c.Flags().IntVar(&d.MaxParallel, "max-parallel", 0, "maximum number of concurrent moves; 0 means 4")
 	c.Flags().BoolVar(&d.Force, "force", false, "kill sandboxes that cannot be moved")
+	c.Flags().BoolVar(&d.All, "all", false, "also move VMs, and the local volumes that sandboxes mount")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would move and what would stay")
 	c.Flags().StringVar(&d.Reason, "reason", "", "reason `TEXT`, shown by 'node show'")
 	return c
@@ -96,7 +99,7 @@ func (nc nodeCommands) drainNode(ctx context.Context, node string, d client.Drai
 	}
 	for _, v := range machines {
 		if v.NodeID == n.ID {
-			_, _ = fmt.Fprintf(nc.Err, "warning: VM %s (%s) stays on node %s: move it with `cloister vm move %s NODE`\n", v.Name, v.State, n.Name, v.ID)
+			_, _ = fmt.Fprintf(nc.Err, "warning: VM %s (%s) stays on node %s: move it with `cloister vm move %s NODE`, or drain with --all\n", v.Name, v.State, n.Name, v.ID)
 		}
 	}
 	switch {

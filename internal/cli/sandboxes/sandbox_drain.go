@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
@@ -13,7 +14,7 @@ import (
 )
 
 // DrainList prints the sandboxes that a drain would move. What happens to the node's other objects goes to standard error.
-func DrainList(ctx context.Context, a *command.App, node string, force bool) error {
+func DrainList(ctx context.Context, a *command.App, node string, req client.DrainNodeRequest) error {
 	cn, err := a.Target.Connect()
 	if err != nil {
 		return err
@@ -34,20 +35,47 @@ func DrainList(ctx context.Context, a *command.App, node string, force bool) err
 		return err
 	}
 	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return s.NodeID != n.ID })
-	notes, err := drainNotes(ctx, cn.API, n.ID, all, force)
-	if err != nil {
-		notes = append(notes, "warning: the plan may lack VMs or volumes: "+err.Error())
+	var notes []string
+	plan, err := own.PlanDrain(ctx, n.ID, req)
+	switch {
+	case err == nil:
+		notes = planNotes(plan)
+		all = slices.DeleteFunc(all, func(s client.Sandbox) bool {
+			return !slices.Contains(plan, client.DrainStep{Kind: "sandbox", ID: s.ID, Action: "move"})
+		})
+	case !client.IsNotFound(err) && !client.IsDenied(err) || req.All:
+		return cn.Check(err)
+	default: // the server is older than 0.4, or the caller may only view nodes
+		if notes, err = drainNotes(ctx, cn.API, n.ID, all, req.Force); err != nil {
+			notes = append(notes, "warning: the plan may lack VMs or volumes: "+err.Error())
+		}
+		all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return len(s.Volumes) > 0 })
 	}
 	isTarget := func(other client.Node) bool { return other.ID != n.ID && other.State == "ready" && !other.Cordoned }
 	if nodes, err := own.ListNodes(ctx); err == nil && !slices.ContainsFunc(nodes, isTarget) {
 		notes = append(notes, "warning: nothing can move now, because no other node is ready and uncordoned")
 	}
 	defer a.Notes(notes...)
-	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return len(s.Volumes) > 0 })
 	return a.Print(all, func(w io.Writer) { sandboxTable(w, all, command.NodesByID{n.ID: n.Name}) })
 }
 
-// drainNotes describes what a drain does with a node's VMs, its volumes, and the sandboxes that mount volumes.
+// planNotes describes the steps of a plan, except the sandboxes that move.
+func planNotes(plan []client.DrainStep) (notes []string) {
+	for _, step := range plan {
+		what := strings.Replace(step.Kind, "vm", "VM", 1) + " " + cmp.Or(step.Name, step.ID)
+		switch {
+		case step.Action == "kill":
+			notes = append(notes, what+" is killed: "+step.Reason)
+		case step.Action != "move":
+			notes = append(notes, what+" stays: "+step.Reason)
+		case step.Kind != "sandbox":
+			notes = append(notes, what+" moves")
+		}
+	}
+	return notes
+}
+
+// drainNotes estimates, without the server's plan, what a drain does with a node's VMs, its volumes, and the sandboxes that mount volumes.
 func drainNotes(ctx context.Context, api *client.Client, node string, boxes []client.Sandbox, force bool) (notes []string, err error) {
 	fate := "stays"
 	if force {

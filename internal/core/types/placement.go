@@ -101,6 +101,8 @@ type NodeDrain struct {
 	// MaxParallel is the maximum number of concurrent moves.
 	MaxParallel int  `json:"max_parallel"`
 	Force       bool `json:"force,omitempty"`
+	// All also moves the VMs, and the node-local volumes that sandboxes mount.
+	All bool `json:"all,omitempty"`
 	// DoneAt is when the drain finished or was abandoned. Error gives the reason if it was abandoned.
 	DoneAt time.Time `json:"done_at,omitzero"`
 	Error  string    `json:"error,omitempty"`

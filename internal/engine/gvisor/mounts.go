@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/origin"
 )
 
 // addMounts adds host directories to an OCI spec. Mount hints stop gVisor from caching shared directories.
@@ -87,6 +88,7 @@ func (e *Engine) serveMounts(id types.SandboxID, list []engine.Mount, common mou
 	for i, m := range list {
 		common.Path, common.ReadOnly = m.Dir, m.ReadOnly
 		r.Dirs[i] = common
+		r.Dirs[i].SavedAt = origin.UnchangedUntil(m.Dir, common.SavedAt)
 		if st, err := os.Stat(m.Dir); errors.Is(err, os.ErrNotExist) || err == nil && !st.IsDir() {
 			return out, errdefs.Invalidf("sandbox %s: %s, to be mounted at %s, is not a directory", id, m.Dir, m.Path)
 		} else if err != nil {
@@ -214,15 +216,15 @@ func (s *startOp) mountLate() error {
 }
 
 // checkOpenFiles returns ErrMountChanged if a file that the checkpoint's guest had open was replaced.
-func (s *startOp) checkOpenFiles() error {
-	for _, f := range s.from.OpenFiles {
-		i := slices.IndexFunc(s.spec.Mounts, func(m engine.Mount) bool { return m.Path == f.Mount })
+func checkOpenFiles(spec *engine.Spec, files []mounts.OpenFile) error {
+	for _, f := range files {
+		i := slices.IndexFunc(spec.Mounts, func(m engine.Mount) bool { return m.Path == f.Mount })
 		if i < 0 {
 			continue
 		}
-		replaced, err := f.Replaced(s.spec.Mounts[i].Dir)
+		replaced, err := f.Replaced(spec.Mounts[i].Dir)
 		if err != nil {
-			return fmt.Errorf("check the open files of sandbox %s: %w", s.spec.ID, err)
+			return fmt.Errorf("check the open files of sandbox %s: %w", spec.ID, err)
 		}
 		if replaced {
 			return fmt.Errorf("%w: %q, which the sandbox has open, was replaced by another file", engine.ErrMountChanged, f.Mount+"/"+f.Name)

@@ -88,7 +88,7 @@ func (e *Engine) start(ctx context.Context, spec engine.Spec, loadOnly bool) err
 	}
 	if loadOnly {
 		s.setLoadOnly()
-	} else if err := s.checkOpenFiles(); err != nil {
+	} else if err := checkOpenFiles(&s.spec, s.from.OpenFiles); err != nil {
 		return err
 	}
 	if err := e.guests.Reserve(spec.ID); err != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/fileserver"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -76,6 +77,9 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 		if err := s.e.freeze(ctx, s.g); err != nil {
 			return engine.Saved{}, err
 		}
+	}
+	if len(s.mounts) > 0 {
+		_ = s.e.call(ctx, s.g, mounts.CallOpenFiles, &s.openFiles) // a sentry of 0.2 does not know the call
 	}
 	if err := s.keepBases(ctx); err != nil {
 		return engine.Saved{}, err
@@ -146,7 +150,7 @@ func (s *saveOp) sendHead(files map[string]*os.File) (saved engine.Saved, err er
 	m := manifest{
 		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
 		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.g.diskBytes(), Mounts: s.mounts,
-		Files: map[string]savedFile{checkpointfiles.PagesFileName: {}}, Omitted: s.table,
+		Files: map[string]savedFile{checkpointfiles.PagesFileName: {}}, Omitted: s.table, OpenFiles: s.openFiles,
 	}
 	for name, f := range files {
 		info, err := f.Stat()
@@ -213,6 +217,9 @@ func (in *streamReceiver) receiveHead(spec *engine.Spec, version string, allowKV
 	late, err := engine.LateMounts(m.Mounts, spec.Mounts)
 	if err == nil && len(late) > 0 {
 		err = errdefs.Invalidf("the guest has no directory mounted at %s", late[0].Path)
+	}
+	if err == nil {
+		err = checkOpenFiles(spec, m.OpenFiles)
 	}
 	if err != nil {
 		return fmt.Errorf("stream: %w", err)

@@ -14,13 +14,18 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/origin"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
 // xattr is the prefix of extended attributes in tar headers.
 const xattr = "SCHILY.xattr."
+
+// originRecord is the PAX record with the identities that a file had before it was copied.
+const originRecord = "CLOISTER.origin"
 
 // exactParam is the query parameter with which a server requests an exact copy for another node, including owners, attributes and hard links.
 // Without it, files are copied as for a user.
@@ -72,7 +77,7 @@ func (s *treeSender) add(_ context.Context, dir *os.Root, info fs.FileInfo, at s
 	}
 	h := &tar.Header{Name: at, Mode: int64(st.Mode & 0o7777), ModTime: info.ModTime(), Format: tar.FormatPAX}
 	if s.exact {
-		h.Uid, h.Gid = int(st.Uid), int(st.Gid)
+		h.Uid, h.Gid, h.ChangeTime, h.PAXRecords = int(st.Uid), int(st.Gid), time.Unix(st.Ctim.Unix()), map[string]string{}
 	}
 	switch info.Mode().Type() { //nolint:exhaustive // other types are skipped
 	case fs.ModeDir:
@@ -122,9 +127,6 @@ func (s *treeSender) head(dir *os.Root, name string, h *tar.Header) error {
 func attrsTo(f *os.File, h *tar.Header) error {
 	all, err := backup.Attrs(f)
 	for name, value := range all {
-		if h.PAXRecords == nil {
-			h.PAXRecords = make(map[string]string)
-		}
 		h.PAXRecords[xattr+name] = string(value)
 	}
 	return err
@@ -143,6 +145,7 @@ func (s *treeSender) file(dir *os.Root, name string, h *tar.Header) error {
 	}
 	h.Size = info.Size()
 	if s.exact {
+		h.PAXRecords[originRecord] = origin.Of(f)
 		if err := attrsTo(f, h); err != nil {
 			return err
 		}
@@ -172,6 +175,8 @@ type treeReceiver struct {
 	// dirs get their times last.
 	dirs []*tar.Header
 	buf  []byte
+	// changed is the newest ctime of the sender's files. It is zero if the sender is older than 0.4.
+	changed time.Time
 	// base is where root is in the volume.
 	base     string
 	partials *partials
@@ -217,6 +222,9 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 		if err != nil {
 			return errdefs.Invalidf("the body is not a complete tar stream: %v", err)
 		}
+		if h.ChangeTime.After(t.changed) {
+			t.changed = h.ChangeTime
+		}
 		if err := t.take(h, from); err != nil {
 			return fmt.Errorf("%.200q: %w", h.Name, err)
 		}
@@ -225,6 +233,9 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 		if err := t.root.Chtimes(d.Name, d.ModTime, d.ModTime); err != nil {
 			return err
 		}
+	}
+	if t.newOwner == nil && !t.changed.IsZero() {
+		origin.MarkCopy(t.root.Name(), t.changed)
 	}
 	return flushTree(t.root)
 }
@@ -323,6 +334,9 @@ func (t *treeReceiver) file(h *tar.Header, from io.Reader) error {
 	err = t.contents(f, h, from)
 	if err == nil {
 		err = t.give(f, h)
+	}
+	if t.newOwner == nil {
+		origin.Set(f, h.PAXRecords[originRecord])
 	}
 	err = errors.Join(err, f.Close())
 	if err == nil && t.newOwner == nil {

@@ -83,6 +83,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.DiskImage]():                 "DiskImage",
 	reflect.TypeFor[client.Drain]():                     "Drain",
 	reflect.TypeFor[client.DrainFailure]():              "DrainFailure",
+	reflect.TypeFor[client.DrainStep]():                 "DrainStep",
 	reflect.TypeFor[client.DrainNodeRequest]():          "DrainNode",
 	reflect.TypeFor[client.DuplicateVMRequest]():        "DuplicateVM",
 	reflect.TypeFor[client.EgressEntry]():               "EgressEntry",

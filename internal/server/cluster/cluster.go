@@ -79,6 +79,8 @@ type Cluster struct {
 	Ceilings Ceilings
 	// CPUTime counts the CPU time that each project's sandboxes use.
 	CPUTime *cputime.Counter
+	// Demand has the requests that no node had capacity for.
+	Demand Demand
 
 	History    History
 	Placements Placements

@@ -14,6 +14,7 @@ type DrainProgress struct {
 	Deadline  time.Time
 	DoneAt    time.Time
 	Force     bool
+	All       bool
 	// Error explains why the drain was abandoned.
 	Error string
 	// Moved and Ended count sandboxes since the server started. Left is the number that remain on the node.

@@ -35,6 +35,7 @@ func sandboxEvents() []EventType {
 		{"resumed", "the sandbox was resumed"},
 		{"snapshotted", "a snapshot of the sandbox was taken"},
 		{"rolled_back", "the sandbox was rolled back to a snapshot"},
+		{"resume_failed", "a drain paused the sandbox to move its volumes, and could not resume it; the message has the reason"},
 		{"moved", "the sandbox was moved to another node"},
 		{"departed", "move step: the source node saved the sandbox"},
 		{"arrived", "move step: the sandbox is running or paused on the target node"},

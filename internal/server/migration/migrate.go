@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,10 +54,20 @@ func (t *transfer) rollbackGeneration() int64 { return t.generation() + 1 }
 func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
 	release, ok := mg.cluster.Locks.Try(id)
 	if !ok {
-		return types.Sandbox{}, errdefs.Conflictf("a move or another operation on sandbox %s is in progress; retry later", id)
+		return types.Sandbox{}, errInProgress(id)
 	}
 	defer release()
-	return mg.move(ctx, id, false)
+	return mg.moveTo(ctx, id, "", false)
+}
+
+func errInProgress(id types.SandboxID) error {
+	return errdefs.Conflictf("a move or another operation on sandbox %s is in progress; retry later", id)
+}
+
+// CheckMove returns the error that Move would return before it contacts a node, or nil.
+func (mg *Migrator) CheckMove(ctx context.Context, id types.SandboxID) error {
+	_, err := mg.planMove(ctx, id, "", false)
+	return err
 }
 
 // moveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
@@ -68,20 +79,24 @@ func (mg *Migrator) moveForResume(ctx context.Context, id types.SandboxID, from 
 	}
 	defer release()
 	if box, _ := mg.cluster.Index.Get(id); box.NodeID == from && box.State == types.StatePaused {
-		_, err = mg.move(ctx, id, true)
+		_, err = mg.moveTo(ctx, id, "", true)
 	}
 	return err
 }
 
-// move does the work of Move. resuming means that a paused sandbox needs the capacity of a running one. The caller holds the sandbox's lock.
-func (mg *Migrator) move(ctx context.Context, id types.SandboxID, resuming bool) (types.Sandbox, error) {
+// moveTo does the work of Move. only is the target, or empty for any. resuming means that a paused sandbox needs the capacity of a running
+// one. The caller holds the sandbox's lock.
+func (mg *Migrator) moveTo(ctx context.Context, id types.SandboxID, only types.NodeID, resuming bool) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, mg.saveTimeout(id, moveDeadline))
 	defer cancel()
-	t, err := mg.planMove(ctx, id, resuming)
+	t, err := mg.planMove(ctx, id, only, resuming)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	if err := mg.prefetch(ctx, t); err != nil { // while the sandbox still runs
+		return types.Sandbox{}, err
+	}
+	if err := mg.attach(ctx, t); err != nil {
 		return types.Sandbox{}, err
 	}
 	if err := mg.cluster.WithdrawReplicas(ctx, id); err != nil {
@@ -95,7 +110,7 @@ func (mg *Migrator) move(ctx context.Context, id types.SandboxID, resuming bool)
 		return types.Sandbox{}, err
 	}
 	if err := mg.receive(ctx, t); err != nil {
-		return types.Sandbox{}, errors.Join(err, mg.abort(ctx, t))
+		return types.Sandbox{}, errors.Join(t.explain(err), mg.abort(ctx, t))
 	}
 	err = mg.cluster.CommitPlacement(ctx, types.Placement{
 		ID: id, Node: t.to, Generation: t.generation(), Stale: []types.NodeID{t.Sandbox.NodeID},
@@ -105,7 +120,7 @@ func (mg *Migrator) move(ctx context.Context, id types.SandboxID, resuming bool)
 	}
 	box, err := mg.arrive(ctx, id, t.to, t.generation())
 	if err != nil {
-		return types.Sandbox{}, errors.Join(err, mg.rollBack(ctx, t, err))
+		return types.Sandbox{}, errors.Join(t.explain(err), mg.rollBack(ctx, t, err))
 	}
 	mg.forgetCopy(ctx, id, t.Sandbox.NodeID, t.generation())
 	mg.cluster.Emit(ctx, cluster.Event{
@@ -116,43 +131,58 @@ func (mg *Migrator) move(ctx context.Context, id types.SandboxID, resuming bool)
 }
 
 // planMove finds the sandbox and its candidate targets. Errors: ErrConflict, ErrExhausted, with the reason.
-func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, resuming bool) (*transfer, error) {
+func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, only types.NodeID, resuming bool) (*transfer, error) {
 	box, err := mg.cluster.Live(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if box.State != types.StateRunning && box.State != types.StatePaused {
-		return nil, errdefs.Conflictf("sandbox %s is %s: only a running or paused sandbox can be moved", id, box.State)
+	if err := mg.checkMovable(&box); err != nil {
+		return nil, err
 	}
-	if len(box.Volumes) > 0 {
-		return nil, errdefs.Conflictf("sandbox %s cannot be moved: its volume %s is on node %s", id, box.Volumes[0].Name, mg.cluster.Nodes.NameOf(box.NodeID))
+	v, anchored := mg.volumes.Anchor(&box)
+	if single := mg.volumes.SingleNode(&box); box.State == types.StateRunning && len(single) > 0 { // see MoveGroup
+		v, anchored = single[0], true
+		v.Node = box.NodeID
 	}
-	if mg.cluster.Records.IsLostAtHome(id) {
-		return nil, errdefs.Conflictf("sandbox %s is being recovered because node %s lost it", id, box.NodeID)
+	if anchored && v.Node == box.NodeID {
+		return nil, tiedIfConflict(errdefs.Conflictf("sandbox %s cannot be moved: its volume %s is on node %s", id, v.Name, mg.cluster.Nodes.NameOf(box.NodeID)))
 	}
 	agent, err := mg.cluster.Agent(box.NodeID)
 	if err != nil {
 		return nil, err
 	}
-	source, ok := mg.cluster.Nodes.Record(box.NodeID)
-	if !ok {
-		return nil, errdefs.Unavailablef("sandbox %s: its node %s is not known", id, box.NodeID)
-	}
-	d, err := mg.chooseTargets(ctx, box, source, resuming)
+	ask, err := mg.moveRequest(ctx, &box, resuming)
 	if err != nil {
 		return nil, err
 	}
-	return &transfer{Handle: cluster.Handle{Sandbox: box, Agent: agent}, targets: d}, nil
+	ask.Only = cmp.Or(v.Node, only, ask.Only)
+	targets, err := mg.chooseTargets(&box, &ask)
+	return &transfer{Handle: cluster.Handle{Sandbox: box, Agent: agent}, targets: targets}, err
 }
 
-// chooseTargets returns the nodes that can restore a sandbox from source, best first. Errors: ErrExhausted with the reasons.
-func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source types.Node, resuming bool) ([]types.NodeID, error) {
-	ask := scheduler.Request{Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(), MadeOn: source.Compatibility().For(&box)}
+// checkMovable returns ErrConflict unless a sandbox's state allows a move.
+func (mg *Migrator) checkMovable(box *types.Sandbox) error {
+	if box.State != types.StateRunning && box.State != types.StatePaused {
+		return errdefs.Conflictf("sandbox %s is %s: only a running or paused sandbox can be moved", box.ID, box.State)
+	}
+	if mg.cluster.Records.IsLostAtHome(box.ID) {
+		return errdefs.Conflictf("sandbox %s is being recovered because node %s lost it", box.ID, box.NodeID)
+	}
+	return nil
+}
+
+// moveRequest returns what a sandbox needs from another node.
+func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resuming bool) (scheduler.Request, error) {
+	source, ok := mg.cluster.Nodes.Record(box.NodeID)
+	if !ok {
+		return scheduler.Request{}, errdefs.Unavailablef("sandbox %s: its node %s is not known", box.ID, box.NodeID)
+	}
+	ask := scheduler.Request{Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(), MadeOn: source.Compatibility().For(box)}
 	if box.State == types.StatePaused {
 		if !resuming {
 			ask.Resources = types.Resources{DiskBytes: box.Resources.DiskBytes}
 		}
-		ask.MadeOn = restoreRequirements(&box, ask.MadeOn)
+		ask.MadeOn = restoreRequirements(box, ask.MadeOn)
 		if r, ok := mg.cluster.Records.Replica(box.ID); ok && r.Generation == box.Generation && r.MadeOn != nil {
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
 		}
@@ -161,20 +191,27 @@ func (mg *Migrator) chooseTargets(ctx context.Context, box types.Sandbox, source
 	switch t, err := mg.templates.Records.Template(ctx, string(box.TemplateID)); {
 	case err == nil:
 		if err := cluster.TemplateConstraints(&ask, t); err != nil {
-			return nil, err
+			return ask, err
 		}
 	case !errors.Is(err, errdefs.ErrNotFound): // a sandbox outlives its template, and then has no template constraints
-		return nil, fmt.Errorf("read the template of sandbox %s: %w", box.ID, err)
+		return ask, fmt.Errorf("read the template of sandbox %s: %w", box.ID, err)
 	}
-	if err := cluster.ReadConstraints(&ask, box.Metadata); err != nil {
-		return nil, err
-	}
-	d := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool { return n.ID != source.ID })
+	err := cluster.ReadConstraints(&ask, box.Metadata)
+	return ask, err
+}
+
+func errNoTarget(box *types.Sandbox, ask *scheduler.Request, d *scheduler.Decision) error {
+	return cluster.Unmet(string(box.ID), ask, d, errdefs.Exhaustedf("no other node can accept sandbox %s: %s", box.ID, d.Explain(cluster.MaxExplained)))
+}
+
+// chooseTargets returns the other nodes that can restore a sandbox, best first. Errors: ErrExhausted with the reasons.
+func (mg *Migrator) chooseTargets(box *types.Sandbox, ask *scheduler.Request) ([]types.NodeID, error) {
+	d := mg.cluster.Nodes.PlaceAmong(*ask, time.Now(), func(n types.Node) bool { return n.ID != box.NodeID })
 	if len(d.Candidates) == 0 {
-		return nil, errdefs.Exhaustedf("no other node can accept sandbox %s: %s", box.ID, d.Explain(cluster.MaxExplained))
+		return nil, errNoTarget(box, ask, &d)
 	}
 	holders := mg.Replication.holdersOf(box.ID) // they need only what has changed
-	targets := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool { return n.ID != source.ID && holders[n.ID] }).Candidates
+	targets := mg.cluster.Nodes.PlaceAmong(*ask, time.Now(), func(n types.Node) bool { return n.ID != box.NodeID && holders[n.ID] }).Candidates
 	targets = append(targets, slices.DeleteFunc(d.Candidates, func(n types.NodeID) bool { return slices.Contains(targets, n) })...)
 	return targets[:min(maxTargets, len(targets))], nil
 }
@@ -194,6 +231,29 @@ func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
 		t.targets = t.targets[1:]
 	}
 	return fmt.Errorf("move sandbox %s: fetch its image: %w", t.Sandbox.ID, last)
+}
+
+// attach attaches a sandbox's volumes to the first target that can reach them, and drops the other targets. If the move fails later, the
+// next resume attaches them to the source again.
+func (mg *Migrator) attach(ctx context.Context, t *transfer) (err error) {
+	if len(t.Sandbox.Volumes) == 0 {
+		return nil
+	}
+	for _, to := range t.targets {
+		if err = mg.volumes.AttachFor(ctx, &t.Sandbox, to); err == nil {
+			t.targets = []types.NodeID{to}
+			return nil
+		}
+	}
+	return tiedIfConflict(fmt.Errorf("move sandbox %s: %w", t.Sandbox.ID, err))
+}
+
+// explain adds the remedy to the error of a target that has rejected a running sandbox's locks or open files.
+func (t *transfer) explain(err error) error {
+	if len(t.Sandbox.Volumes) == 0 || t.Sandbox.State != types.StateRunning || !errors.Is(err, errdefs.ErrConflict) {
+		return err
+	}
+	return tiedIfConflict(fmt.Errorf("%w; a sandbox that holds a lock in a volume moves once it releases the lock or is paused", err))
 }
 
 // depart saves the sandbox on the source. If the source does not respond, it may have saved it, so depart tells it to continue.

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
 // Migrator moves and replicates sandboxes. It is safe for concurrent use.
@@ -25,12 +26,13 @@ type Migrator struct {
 	cluster     *cluster.Cluster
 	templates   *templates.Manager
 	sandboxes   *sandboxes.Manager
+	volumes     *volumes.Manager
 	Replication *Replication
 }
 
 // New returns a Migrator for a cluster, and lets ctl use it.
-func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager) *Migrator {
-	mg := &Migrator{cluster: cl, templates: cat, sandboxes: ctl, Replication: newCopies()}
+func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager, vols *volumes.Manager) *Migrator {
+	mg := &Migrator{cluster: cl, templates: cat, sandboxes: ctl, volumes: vols, Replication: newCopies()}
 	ctl.MoveForResume = mg.moveForResume
 	return mg
 }

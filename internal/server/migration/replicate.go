@@ -97,6 +97,8 @@ type copyView struct {
 	lostAtHome func(types.SandboxID) bool
 	// alive reports whether a sandbox exists and has not ended.
 	alive func(types.SandboxID) bool
+	// outliveNode reports whether a sandbox's volumes survive the loss of its node.
+	outliveNode func(*types.Sandbox) bool
 	// copying has the target of each replication to a node that is in flight.
 	copying map[types.SandboxID]types.NodeID
 	// stored are the checkpoints that may be in the bucket. writing has the bucketLock of each upload or deletion in flight.
@@ -255,7 +257,7 @@ func (p *copyPlan) replications() {
 	for i := range p.paused {
 		box := &p.paused[i]
 		home := p.node(box.NodeID)
-		if box.Checkpoint == "" || home == nil || !home.ready || len(box.Volumes) > 0 { // a replica is useless without the volumes
+		if box.Checkpoint == "" || home == nil || !home.ready || len(box.Volumes) > 0 && !p.outliveNode(box) { // a replica is useless without the volumes
 			continue
 		}
 		r := p.records[box.ID]

@@ -184,7 +184,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v := &copyView{
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), templates: templates, limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
-		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(),
+		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
 			return ok && !box.State.Ended()

@@ -23,6 +23,8 @@ type DrainRequest struct {
 	MaxParallel int
 	// Force kills the sandboxes that cannot be moved: at the timeout or, without one, after a permanent failure.
 	Force bool
+	// All also moves the VMs, and the node-local volumes that sandboxes mount.
+	All bool
 	// Reason is shown with the node.
 	Reason string
 }
@@ -53,7 +55,7 @@ func (ns *Manager) DrainNode(ctx context.Context, idOrName string, req DrainRequ
 	_, err = ns.updateSettings(ctx, n.ID, func(s *types.NodeSettings) error {
 		cordon := true
 		(&NodeChange{Cordoned: &cordon, Reason: req.Reason}).cordon(s, now)
-		s.Drain = &types.NodeDrain{StartedAt: now, MaxParallel: req.MaxParallel, Force: req.Force}
+		s.Drain = &types.NodeDrain{StartedAt: now, MaxParallel: req.MaxParallel, Force: req.Force, All: req.All}
 		if req.Timeout > 0 {
 			s.Drain.Deadline = now.Add(req.Timeout)
 		}
@@ -91,14 +93,15 @@ type drains struct {
 
 // drainState is the state of one drain. drains.mu guards it.
 type drainState struct {
-	started time.Time
-	running bool
-	moved   int
-	ended   int
-	left    int
-	stuck   string
-	waiting []string
-	failed  map[types.SandboxID]failure
+	started   time.Time
+	running   bool
+	moved     int
+	ended     int
+	left      int
+	stuck     string
+	waiting   []string
+	failed    map[types.SandboxID]failure
+	failedVMs map[types.VMID]failure
 }
 
 type failure struct {
@@ -128,7 +131,7 @@ func (d *drains) begin(node types.NodeID, started time.Time) bool {
 		return false
 	}
 	if old == nil || !old.started.Equal(started) {
-		old = &drainState{started: started, failed: make(map[types.SandboxID]failure)}
+		old = &drainState{started: started, failed: make(map[types.SandboxID]failure), failedVMs: make(map[types.VMID]failure)}
 		d.byNode[node] = old
 	}
 	old.running = true
@@ -166,7 +169,7 @@ func (d *drains) progress(node types.NodeID, s *types.NodeDrain) *cluster.DrainP
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p := &cluster.DrainProgress{StartedAt: s.StartedAt, Deadline: s.Deadline, DoneAt: s.DoneAt, Force: s.Force, Error: s.Error}
+	p := &cluster.DrainProgress{StartedAt: s.StartedAt, Deadline: s.Deadline, DoneAt: s.DoneAt, Force: s.Force, All: s.All, Error: s.Error}
 	g := d.byNode[node]
 	if g == nil || !g.started.Equal(s.StartedAt) {
 		return p

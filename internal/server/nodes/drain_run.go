@@ -23,6 +23,8 @@ const (
 	drainEvery = time.Second
 	// moveBackoff is the delay before a failed move is retried.
 	moveBackoff = 10 * time.Second
+	// pauseBackoff is added to it if the move has paused sandboxes.
+	pauseBackoff = 50 * time.Second
 	// drainQuietPeriod is how long a node must be empty to count as drained. Creates that were sent before the cordon may not be reported yet.
 	drainQuietPeriod = 2 * time.Second
 )
@@ -97,18 +99,14 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 	}
 	here := ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
 	ns.drains.change(node, func(g *drainState) { g.left = len(here) })
-	var g errgroup.Group
-	g.SetLimit(max(1, d.MaxParallel))
-	for _, id := range here {
-		if ctx.Err() == nil && (late || !ns.drains.inBackoff(node, id, time.Now())) {
-			g.Go(func() error { ns.drainOne(ctx, node, id, d, late); return nil })
-		}
-	}
-	_ = g.Wait() // failures are in the progress
+	ns.drainSandboxes(ctx, node, here, d, late)
 	waiting := append(ns.evacuateBuilds(ctx, node), ns.volumes.Drain(ctx, node, func(what string) bool {
 		ns.drains.change(node, func(g *drainState) { g.waiting = []string{what} })
 		return ns.stillDraining(node, d.StartedAt)
 	})...)
+	if d.All {
+		waiting = append(waiting, ns.drainVMs(ctx, node, d)...)
+	}
 	if lost := ns.cluster.Index.OnNode(node, cluster.IsLostWithNode); len(lost) > 0 {
 		waiting = append(waiting, fmt.Sprintf("the node is down, and %d sandboxes may still run on it", len(lost)))
 	}
@@ -130,6 +128,24 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		}
 	})
 	return len(left) + len(waiting)
+}
+
+// drainSandboxes tries once to move each sandbox that is not in backoff.
+func (ns *Manager) drainSandboxes(ctx context.Context, node types.NodeID, ids []types.SandboxID, d types.NodeDrain, late bool) {
+	var g errgroup.Group
+	g.SetLimit(max(1, d.MaxParallel))
+	groups, alone := ns.migration.Groups(node, ids)
+	for _, id := range alone {
+		if ctx.Err() == nil && (late || !ns.drains.inBackoff(node, id, time.Now())) {
+			g.Go(func() error { ns.drainOne(ctx, node, id, d, late); return nil })
+		}
+	}
+	for i := range groups {
+		if ctx.Err() == nil {
+			g.Go(func() error { ns.drainGroup(ctx, &groups[i], d, late); return nil })
+		}
+	}
+	_ = g.Wait() // failures are in the progress
 }
 
 // stuckReason explains why none of the remaining sandboxes can be moved, or returns "" if one still might. alone means that no other node is
@@ -154,12 +170,25 @@ func (g *drainState) stuckReason(left []types.SandboxID, alone bool) string {
 	return first + "; the drain continues when that changes, or use --force to kill the remaining sandboxes"
 }
 
-// drainOne moves one sandbox. If that fails in a forced drain, it may kill the sandbox. It does neither once the drain is canceled.
+// drainOne moves one sandbox, unless the drain is canceled.
 func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.SandboxID, d types.NodeDrain, late bool) {
 	if !ns.stillDraining(node, d.StartedAt) {
 		return
 	}
 	_, err := ns.migration.Move(ctx, id)
+	ns.recordMove(ctx, node, id, drainAttempt{drain: d, late: late, err: ns.cluster.Demand.Record(err)})
+}
+
+// drainAttempt is the result of a move. late means that the drain's deadline has passed.
+type drainAttempt struct {
+	drain types.NodeDrain
+	late  bool
+	err   error
+}
+
+// recordMove updates the progress. If the move has failed in a forced drain that is not canceled, it may kill the sandbox.
+func (ns *Manager) recordMove(ctx context.Context, node types.NodeID, id types.SandboxID, a drainAttempt) {
+	d, late, err := a.drain, a.late, a.err
 	if err == nil {
 		ns.drains.change(node, func(g *drainState) { g.moved++; g.left--; delete(g.failed, id) })
 		return
@@ -167,8 +196,7 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) || !ns.stillDraining(node, d.StartedAt) {
 		return
 	}
-	box, _ := ns.cluster.Index.Get(id) // one that has just ended has no volumes
-	permanent := isPermanent(err) || len(box.Volumes) > 0
+	permanent := isPermanent(err)
 	if d.Force && (late || d.Deadline.IsZero() && permanent) {
 		if !d.StartedAt.Before(ns.cluster.Started) { // an older drain may have been canceled after a backup
 			ctx = cluster.Confirmed(ctx)
@@ -179,14 +207,16 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 		}
 	}
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox not moved", slog.String("sandbox_id", string(id)), cluster.NodeAttr(node), cluster.ErrAttr(err))
-	ns.drains.change(node, func(g *drainState) {
-		g.failed[id] = failure{reason: err.Error(), at: time.Now(), permanent: permanent}
-	})
+	f := failure{reason: err.Error(), at: time.Now(), permanent: permanent}
+	if errors.Is(err, migration.ErrDisturbed) {
+		f.at = f.at.Add(pauseBackoff)
+	}
+	ns.drains.change(node, func(g *drainState) { g.failed[id] = f })
 }
 
 // isPermanent reports whether a retry cannot succeed without intervention.
 func isPermanent(err error) bool {
-	return !errors.Is(err, errdefs.ErrUnavailable) && !errors.Is(err, errdefs.ErrConflict)
+	return errors.Is(err, migration.ErrTiedToVolume) || !errors.Is(err, errdefs.ErrUnavailable) && !errors.Is(err, errdefs.ErrConflict)
 }
 
 // evacuateBuilds copies the templates and snapshots that only this node has to other nodes, and describes those that failed.

@@ -9,18 +9,34 @@ import (
 type collector struct {
 	manager *Manager
 	state   *prometheus.Desc
+	// requests, cpu and memory describe the unmet demand.
+	requests, cpu, memory *prometheus.Desc
 }
 
-// Collector returns the state of all nodes as a metric. A node that is down cannot export it itself.
+// Collector returns the state of all nodes, and the unmet demand, as metrics. A node that is down cannot export its state itself.
 func (ns *Manager) Collector() prometheus.Collector {
-	return collector{ns, prometheus.NewDesc("cloister_node_state", "1 for the current state of each node. Only the leader exports it.", []string{"id", "name", "state"}, nil)}
+	return collector{
+		manager:  ns,
+		state:    prometheus.NewDesc("cloister_node_state", "1 for the current state of each node. Only the leader exports it.", []string{"id", "name", "state"}, nil),
+		requests: prometheus.NewDesc("cloister_unmet_demand_requests", "Creates and moves of sandboxes and VMs that no node had capacity for in the last minute. Only the leader exports it.", nil, nil),
+		cpu:      prometheus.NewDesc("cloister_unmet_demand_cpu_cores", "vCPUs that the unmet requests of the last minute needed.", nil, nil),
+		memory:   prometheus.NewDesc("cloister_unmet_demand_memory_bytes", "Memory that the unmet requests of the last minute needed.", nil, nil),
+	}
 }
 
 // Describe implements prometheus.Collector.
-func (c collector) Describe(to chan<- *prometheus.Desc) { to <- c.state }
+func (c collector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{c.state, c.requests, c.cpu, c.memory} {
+		to <- d
+	}
+}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
+	requests, size := c.manager.cluster.Demand.Total(time.Now())
+	to <- prometheus.MustNewConstMetric(c.requests, prometheus.GaugeValue, float64(requests))
+	to <- prometheus.MustNewConstMetric(c.cpu, prometheus.GaugeValue, float64(size.MilliCPU)/1000)
+	to <- prometheus.MustNewConstMetric(c.memory, prometheus.GaugeValue, float64(size.MemoryBytes))
 	for _, n := range c.manager.cluster.Nodes.List(time.Now()) {
 		if m, err := prometheus.NewConstMetric(c.state, prometheus.GaugeValue, 1, string(n.ID), n.Name, string(n.State)); err == nil {
 			to <- m

@@ -91,10 +91,10 @@ func (ns *Manager) CheckEmpty(id types.NodeID, name string, away bool) error {
 		return errdefs.Conflictf("node %s has %d sandboxes; move them with `cloister node drain %s`, or kill them with --force", name, len(here), name)
 	}
 	if disks := ns.volumes.CountLostWith(id); disks > 0 {
-		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; copy what you need and remove them, or abandon them with --force", name, disks)
+		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; move them with `cloister node drain --all %[1]s`, or abandon them with --force", name, disks)
 	}
 	if machines := ns.vms.CountOnNode(id); machines > 0 {
-		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; remove the VMs first, or abandon them with --force", name, machines)
+		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; move them with `cloister node drain --all %[1]s`, or abandon them with --force", name, machines)
 	}
 	return nil
 }

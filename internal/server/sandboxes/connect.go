@@ -93,12 +93,18 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	c.leaveFullDisk(ctx, &h.Sandbox)
+	if err := c.joinVolumes(ctx, &h.Sandbox); err != nil {
+		return types.Sandbox{}, false, err
+	}
 	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, false, err
 	}
 	defer release()
 	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
+		return types.Sandbox{}, false, err
+	}
+	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {
 		return types.Sandbox{}, false, err
 	}
 	if err := c.narrowPaused(ctx, &h); err != nil {
@@ -110,6 +116,17 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 		return now, err
 	})
 	return box, resumed, err
+}
+
+// joinVolumes moves a paused sandbox to the node of a volume that cannot come to it.
+func (c *Manager) joinVolumes(ctx context.Context, box *types.Sandbox) error {
+	if box.State != types.StatePaused {
+		return nil
+	}
+	if v, ok := c.volumes.Anchor(box); !ok || v.Node == box.NodeID {
+		return nil
+	}
+	return c.MoveForResume(ctx, box.ID, box.NodeID)
 }
 
 // leaveFullDisk moves a paused sandbox off a node that lacks disk space. After a failure, enough time remains to resume it on that node.

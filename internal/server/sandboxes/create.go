@@ -68,7 +68,7 @@ func (c *Manager) Create(ctx context.Context, req CreateRequest) (types.Sandbox,
 	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) == "" {
 		err = errdefs.WithCode(errdefs.CodeNoCapacity, err)
 	}
-	return box, err
+	return box, c.cluster.Demand.Record(err)
 }
 
 func (c *Manager) create(ctx context.Context, req *CreateRequest) (box types.Sandbox, err error) {
@@ -85,7 +85,7 @@ func (c *Manager) create(ctx context.Context, req *CreateRequest) (box types.San
 		return types.Sandbox{}, err
 	}
 	if len(decision.Candidates) == 0 {
-		return types.Sandbox{}, cluster.PlacementError(decision)
+		return types.Sandbox{}, cluster.Unmet("", &o.request, &decision, cluster.PlacementError(decision))
 	}
 	place := createQuota(o.msg)
 	place.Reserve = req.Reserve

@@ -120,7 +120,7 @@ func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Dec
 		}
 	}
 	if len(candidates) == 0 {
-		return types.Sandbox{}, errors.Join(cluster.PlacementError(d), c.pins.Unpin(ctx, p.pin.Key))
+		return types.Sandbox{}, errors.Join(cluster.Unmet(p.pin.Key, &o.request, &d, cluster.PlacementError(d)), c.pins.Unpin(ctx, p.pin.Key))
 	}
 	asked := false
 	box, err := c.cluster.WithQuota(ctx, createQuota(msg), func() (types.Sandbox, error) {

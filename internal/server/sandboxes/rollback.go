@@ -41,6 +41,9 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err
 	}
+	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {
+		return types.Sandbox{}, err
+	}
 	if err := c.narrowPaused(ctx, &h); err != nil {
 		return types.Sandbox{}, err
 	}

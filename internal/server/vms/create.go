@@ -225,7 +225,7 @@ func (vs *Manager) isCreating(id types.VMID) bool {
 func (vs *Manager) place(ctx context.Context, v *types.VM, ask *scheduler.Request, req *Request) error {
 	d := vs.schedule(*v, ask, !req.Off)
 	if len(d.Candidates) == 0 {
-		return cluster.PlacementError(d)
+		return vs.cluster.Demand.Record(cluster.Unmet(v.Project.NameKey(v.Name), ask, &d, cluster.PlacementError(d)))
 	}
 	var failed error
 	for _, node := range d.Candidates {

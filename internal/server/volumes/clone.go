@@ -104,15 +104,9 @@ func refreshSandbox(ctx context.Context, cl *cluster.Cluster, id types.SandboxID
 // commitClone records a cloned volume. If one of the paused writers has resumed in the meantime, the clone may be inconsistent and is
 // removed instead. Errors: ErrConflict.
 func (s *Manager) commitClone(ctx context.Context, v *types.Volume, still []types.Sandbox) error {
-	for _, before := range still {
-		now, err := refreshSandbox(ctx, s.cluster, before.ID)
-		if errors.Is(err, errdefs.ErrNotFound) || err == nil && (now.State != types.StatePaused || now.Generation != before.Generation) {
-			err = errdefs.Conflictf("sandbox %s resumed or exited while its volume was being copied; retry", before.ID)
-		}
-		if err != nil {
-			_ = s.removeFiles(context.WithoutCancel(ctx), v) // the first error is the one to report
-			return err
-		}
+	if err := s.checkStillPaused(ctx, still); err != nil {
+		_ = s.removeFiles(context.WithoutCancel(ctx), v) // the first error is the one to report
+		return err
 	}
 	return s.record(ctx, v)
 }

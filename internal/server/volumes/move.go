@@ -67,14 +67,18 @@ func (s *Manager) Move(ctx context.Context, ref string, to types.NodeID) (Volume
 	return Volume{}, fmt.Errorf("move volume %s: %w", v.Name, failed)
 }
 
-// moveTo copies a volume to another node and commits the move. On failure it removes the copy, unless the record may name it.
-func (s *Manager) moveTo(ctx context.Context, v types.Volume, node types.NodeID) error {
+// moveTo copies a volume to another node and commits the move. On failure it removes the copy, unless the record may name it. paused are
+// the sandboxes that mount the volume.
+func (s *Manager) moveTo(ctx context.Context, v types.Volume, node types.NodeID, paused ...types.Sandbox) error {
 	there := withoutBackups(v)
 	there.Node = node
 	if err := s.put(ctx, node, &there, false); err != nil {
 		return err
 	}
 	next, err := v, s.stream(ctx, &v, &there)
+	if err == nil {
+		err = s.checkStillPaused(ctx, paused)
+	}
 	if err == nil {
 		next, err = s.cfg.Records.UpdateVolume(ctx, v, func(v *types.Volume) error { v.Node = node; v.Generation++; return nil })
 	}
@@ -206,6 +210,10 @@ func (s *Manager) Drain(ctx context.Context, node types.NodeID, proceed func(wha
 			continue
 		}
 		if now, _ := s.cfg.Records.VolumeOf(v.ID); now.Node != node { // a request has moved or removed it during the earlier moves
+			continue
+		}
+		if users := s.users()[v.ID]; len(users) > 0 {
+			left = append(left, fmt.Sprintf("volume %s not moved: it is mounted by sandbox %s", v.Name, users[0].Sandbox))
 			continue
 		}
 		if !proceed("moving volume " + v.Name) {

@@ -23,7 +23,7 @@ func operations() []operation {
 		{name: "snapshot and create", effect: copied, run: createFromSnapshot, refusals: refuseVolumes("save only its files")},
 		{name: "fork", effect: copied, run: fork, refusals: map[string]string{exclusiveVolume: "is mounted by", sharedLock: "lock"}},
 		{name: "rollback", effect: restored, run: rollback, refusals: refuseVolumes("save only its files")},
-		{name: "move", effect: restored, run: move, refusals: refuseVolumes("cannot be moved: its volume")},
+		{name: "move", effect: restored, run: move},
 		{name: "daemon restart", effect: readopted, run: restartDaemon},
 		{name: "kill", effect: deleted, run: func(t *testing.T, s *subject) (*subject, error) {
 			t.Helper()
@@ -102,7 +102,7 @@ func move(t *testing.T, s *subject) (*subject, error) {
 	s.cordon(t, other, false)
 	defer s.cordon(t, other, true)
 	defer s.cordon(t, home, false)
-	node, err := admin.DrainNode(t.Context(), home.Name, client.DrainNodeRequest{})
+	node, err := admin.DrainNode(t.Context(), home.Name, client.DrainNodeRequest{All: true})
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,8 @@ func move(t *testing.T, s *subject) (*subject, error) {
 		if i := slices.IndexFunc(n.Drain.Failed, func(f client.DrainFailure) bool { return f.ID == s.ID }); i >= 0 {
 			return nil, errors.New(n.Drain.Failed[i].Reason)
 		}
-		if b := s.get(t); b.State == "running" && b.NodeID != node.ID {
+		settled := len(s.request.VolumeMounts) == 0 || n.Drain.Left == 0 // the other users of its volume resume too
+		if b := s.get(t); b.State == "running" && b.NodeID != node.ID && settled && n.Drain.Moved > 0 {
 			return s, nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
+	"github.com/cloister-dev/cloister/internal/lib/origin"
 )
 
 // gVisor reopens a restored guest's files by name. If another sandbox has replaced one meanwhile, the guest would write into
@@ -59,5 +60,5 @@ func (f OpenFile) Replaced(dir string) (bool, error) {
 		return false, fmt.Errorf("stat %q in %s: %w", f.Name, dir, err)
 	}
 	reborn := f.Born != 0 && st.Mask&unix.STATX_BTIME != 0 && time.Unix(st.Btime.Sec, int64(st.Btime.Nsec)).UnixNano() != f.Born
-	return st.Ino != f.Inode || reborn, nil
+	return (st.Ino != f.Inode || reborn) && !origin.Was(fd, f.Inode, f.Born), nil
 }

@@ -391,6 +391,17 @@ DrainNode:
   timeout_seconds: Time limit of the drain; 0 for none.
   max_parallel: "Number of sandboxes to move concurrently. Default: 4."
   force: Kill sandboxes that cannot be moved.
+  all: Also move the VMs, and the local volumes that sandboxes mount.
+
+DrainStep:
+  _: What a drain would do with one object.
+  kind:
+    description: The type of the object.
+    enum: [sandbox, volume, vm]
+  action:
+    description: What happens to it.
+    enum: [move, stay, kill]
+  reason: Why it would not move.
 
 DuplicateVM:
   _: A request to duplicate a VM.

@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -64,6 +65,16 @@ func nodeRoutes(s *server.Server) []httpio.Route {
 			Description: "The request returns immediately. The node's field drain reports the progress.",
 			Params:      []httpio.Param{nodeParam},
 			Request:     httpio.JSONBody[client.DrainNodeRequest]().OrEmpty(), Responses: httpio.OK[client.Node](), Errors: []int{400, 404},
+		},
+		{
+			Method: "GET", Path: "/v1/nodes/{id}/drain-plan", Handle: h.planDrain, Permission: rbac.OperateCluster,
+			ID: "planDrain", Summary: "List what a drain would move, leave or kill.",
+			Description: "The request changes nothing. It evaluates each move by itself, against the current capacity.",
+			Params: []httpio.Param{
+				nodeParam, httpio.QueryParam[bool]("all", "Plan a drain that also moves VMs and mounted local volumes."),
+				httpio.QueryParam[bool]("force", "Plan a drain that kills the sandboxes that cannot move."),
+			},
+			Responses: httpio.OK[[]client.DrainStep](), Errors: []int{400, 404},
 		},
 	})
 }
@@ -139,7 +150,7 @@ func (h *nodeHandler) drain(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	n, err := h.nodes.DrainNode(r.Context(), r.PathValue("id"), nodes.DrainRequest{
-		Timeout: timeout, MaxParallel: body.MaxParallel, Force: body.Force, Reason: body.Reason,
+		Timeout: timeout, MaxParallel: body.MaxParallel, Force: body.Force, All: body.All, Reason: body.Reason,
 	})
 	if err != nil {
 		return err
@@ -147,12 +158,31 @@ func (h *nodeHandler) drain(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
 }
 
+func (h *nodeHandler) planDrain(w http.ResponseWriter, r *http.Request) error {
+	values, err := httpio.Query(r)
+	if err != nil {
+		return err
+	}
+	all, allErr := httpio.Bool(values, "all")
+	force, err := httpio.Bool(values, "force")
+	if err = cmp.Or(allErr, err); err != nil {
+		return err
+	}
+	steps, err := h.nodes.PlanDrain(r.Context(), r.PathValue("id"), nodes.DrainRequest{All: all, Force: force})
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, each(steps, func(s nodes.DrainStep) client.DrainStep {
+		return client.DrainStep{Kind: s.Kind, ID: s.ID, Name: s.Name, Action: s.Action, Reason: s.Reason}
+	}))
+}
+
 func drainToWire(p *cluster.DrainProgress) *client.Drain {
 	if p == nil {
 		return nil
 	}
 	w := &client.Drain{
-		StartedAt: p.StartedAt.UTC(), Deadline: p.Deadline, DoneAt: p.DoneAt, Error: p.Error, Force: p.Force,
+		StartedAt: p.StartedAt.UTC(), Deadline: p.Deadline, DoneAt: p.DoneAt, Error: p.Error, Force: p.Force, All: p.All,
 		Moved: p.Moved, Ended: p.Ended, Left: p.Left, Stuck: p.Stuck, Waiting: p.Waiting,
 	}
 	for _, f := range p.Failed {

@@ -40,16 +40,20 @@ export function DrainForm({ node, close }: Props) {
       verb={t.nodes.drain}
       fields={[
         { name: 'reason', label: t.nodes.reason, hint: t.nodes.reasonHint },
+        { name: 'all', label: t.nodes.drainAll, kind: 'check' },
         { name: 'force', label: t.nodes.force, kind: 'check' },
       ]}
       command={values =>
-        shell`cloister node drain ${node.name} --timeout 0` + reasonFlag(values.reason) + (values.force ? ' --force' : '')
+        shell`cloister node drain ${node.name} --timeout 0` +
+        reasonFlag(values.reason) +
+        (values.all ? ' --all' : '') +
+        (values.force ? ' --force' : '')
       }
       run={values =>
         unwrap(
           api.POST('/v1/nodes/{id}/drain', {
             params: { path: { id: node.id } },
-            body: { force: values.force === 'yes' || undefined, reason: values.reason || undefined },
+            body: { all: values.all === 'yes' || undefined, force: values.force === 'yes' || undefined, reason: values.reason || undefined },
           }),
         )
       }

@@ -44,6 +44,7 @@ export const nodes = {
   reasonHint: 'Shown on the node’s page.',
   cordonText: 'No new sandboxes are scheduled on this node. Running sandboxes are not affected.',
   drainText: 'Cordons the node and migrates its sandboxes to other nodes. Requests to a sandbox wait briefly while it migrates.',
+  drainAll: 'Also move VMs and mounted local volumes',
   force: 'Kill sandboxes that cannot be migrated',
   draining: (name: string) => `Draining ${name}`,
   removeTitle: (name: string) => `Remove node ${name}?`,

@@ -1,0 +1,175 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+)
+
+// ErrTiedToVolume marks the error of a move that a volume prevents.
+var ErrTiedToVolume = errors.New("a volume ties the sandbox to its node")
+
+// ErrDisturbed marks the error of a move that has paused running sandboxes.
+var ErrDisturbed = errors.New("the failed move paused sandboxes")
+
+// Group is a set of single-node volumes with the sandboxes on one node that mount them. They can only move together.
+type Group struct {
+	Node      types.NodeID
+	Sandboxes []types.Sandbox
+	Volumes   []types.Volume
+}
+
+// Groups divides the sandboxes of a node into groups, and those that move alone.
+func (mg *Migrator) Groups(node types.NodeID, ids []types.SandboxID) (groups []Group, alone []types.SandboxID) {
+	for _, id := range ids {
+		box, _ := mg.cluster.Index.Get(id) // one that has just ended has no volumes
+		g := Group{Node: node, Sandboxes: []types.Sandbox{box}, Volumes: mg.volumes.SingleNode(&box)}
+		if len(g.Volumes) == 0 {
+			alone = append(alone, id)
+			continue
+		}
+		groups = append(slices.DeleteFunc(groups, g.absorb), g)
+	}
+	return groups, alone
+}
+
+// absorb adds another group to g if they share a volume, and reports whether it did.
+func (g *Group) absorb(other Group) bool {
+	extra := slices.DeleteFunc(slices.Clone(other.Volumes), func(v types.Volume) bool {
+		return slices.ContainsFunc(g.Volumes, func(own types.Volume) bool { return own.ID == v.ID })
+	})
+	if len(extra) == len(other.Volumes) {
+		return false
+	}
+	g.Volumes, g.Sandboxes = append(g.Volumes, extra...), append(g.Sandboxes, other.Sandboxes...)
+	return true
+}
+
+// PlanGroup returns the nodes that can accept a whole group, best first. withLocal allows copying node-local volumes. Errors: those of Move.
+func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) (targets []types.NodeID, err error) {
+	for _, v := range g.Volumes {
+		switch {
+		case v.NodeLocal() && v.Node == g.Node && !withLocal:
+			return nil, cluster.MarkedAs(errdefs.Conflictf("sandbox %s cannot be moved: its volume %s is on node %s; `cloister node drain --all` moves both",
+				g.Sandboxes[0].ID, v.Name, mg.cluster.Nodes.NameOf(v.Node)), ErrTiedToVolume)
+		case v.NodeLocal() && v.Node != g.Node: // an earlier attempt was interrupted
+			targets = []types.NodeID{v.Node}
+		}
+	}
+	var total types.Resources
+	for i := range g.Sandboxes {
+		if err := mg.checkMovable(&g.Sandboxes[i]); err != nil {
+			return nil, err
+		}
+		ask, err := mg.moveRequest(ctx, &g.Sandboxes[i], false)
+		if err != nil {
+			return nil, err
+		}
+		total = total.Add(ask.Resources)
+		ask.Resources = total
+		d := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool {
+			return n.ID != g.Node && (targets == nil || slices.Contains(targets, n.ID))
+		})
+		if targets = d.Candidates; len(targets) == 0 {
+			return nil, errNoTarget(&g.Sandboxes[i], &ask, &d)
+		}
+	}
+	return targets[:min(maxTargets, len(targets))], nil
+}
+
+// MoveGroup moves a group to another node. A volume can leave its node only while no guest has it open, so MoveGroup pauses the running
+// sandboxes, and resumes them afterward on whichever node has the volumes. If the server exits meanwhile, they stay paused.
+// Errors: those of Move.
+func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) error {
+	targets, err := mg.PlanGroup(ctx, g, withLocal)
+	if err != nil {
+		return err
+	}
+	timeouts := map[types.SandboxID]time.Duration{}
+	err = mg.moveGroup(ctx, g, targets, timeouts)
+	for id, timeout := range timeouts {
+		if _, _, resumeErr := mg.sandboxes.Connect(context.WithoutCancel(ctx), id, sandboxes.ConnectRequest{Timeout: timeout}); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
+			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused to move with its volumes, and not resumed: " + resumeErr.Error()})
+			err = errors.Join(err, resumeErr)
+		}
+	}
+	if err != nil && len(timeouts) > 0 {
+		return cluster.MarkedAs(err, ErrDisturbed)
+	}
+	return err
+}
+
+// moveGroup holds the sandboxes' locks, so that resumes wait. It adds the sandboxes that it pauses to timeouts.
+func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, timeouts map[types.SandboxID]time.Duration) (err error) {
+	for i := range g.Sandboxes {
+		id := g.Sandboxes[i].ID
+		release, ok := mg.cluster.Locks.Try(id)
+		if !ok {
+			return errInProgress(id)
+		}
+		defer release()
+		t := &transfer{Handle: cluster.Handle{Sandbox: g.Sandboxes[i]}, targets: targets}
+		if err := mg.prefetch(ctx, t); err != nil { // while the sandboxes still run
+			return err
+		}
+		targets = t.targets
+	}
+	paused, err := mg.pauseAll(ctx, g, timeouts)
+	if err != nil {
+		return err
+	}
+	for _, to := range targets {
+		if err = mg.volumes.MoveWith(ctx, g.Volumes, paused, to); err != nil {
+			continue
+		}
+		for i := range paused {
+			_, moveErr := mg.moveTo(ctx, paused[i].ID, to, false)
+			err = errors.Join(err, moveErr)
+		}
+		return err
+	}
+	return tiedIfConflict(err)
+}
+
+func (mg *Migrator) pauseAll(ctx context.Context, g *Group, timeouts map[types.SandboxID]time.Duration) (paused []types.Sandbox, err error) {
+	for i := range g.Sandboxes {
+		box, err := mg.cluster.Live(ctx, g.Sandboxes[i].ID)
+		if err == nil && box.State != types.StatePaused {
+			timeout := remainingTimeout(&box, time.Now())
+			if box, err = mg.sandboxes.Pause(ctx, box.ID, types.CheckpointMemory); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
+				timeouts[g.Sandboxes[i].ID] = timeout // a node that did not respond may have paused it
+			}
+		}
+		if err != nil {
+			return nil, fmt.Errorf("move sandbox %s with its volumes: %w", g.Sandboxes[i].ID, err)
+		}
+		paused = append(paused, box)
+	}
+	return paused, nil
+}
+
+// remainingTimeout returns the timeout with which a running sandbox continues after a pause.
+func remainingTimeout(box *types.Sandbox, now time.Time) time.Duration {
+	switch {
+	case box.EndAt.IsZero():
+		return wire.Never
+	case box.IdleTimeout:
+		return max(box.Timeout, time.Second)
+	}
+	return max(box.EndAt.Sub(now), time.Second)
+}
+
+func tiedIfConflict(err error) error {
+	if errors.Is(err, errdefs.ErrConflict) {
+		return cluster.MarkedAs(err, ErrTiedToVolume)
+	}
+	return err
+}

@@ -1,0 +1,52 @@
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/migration"
+)
+
+// drainGroup moves the sandboxes that share single-node volumes, with those volumes.
+func (ns *Manager) drainGroup(ctx context.Context, g *migration.Group, d types.NodeDrain, late bool) {
+	waits := func(box types.Sandbox) bool { return ns.drains.inBackoff(g.Node, box.ID, time.Now()) }
+	if !ns.stillDraining(g.Node, d.StartedAt) || !late && slices.ContainsFunc(g.Sandboxes, waits) {
+		return
+	}
+	err := ns.cluster.Demand.Record(ns.migration.MoveGroup(ctx, g, d.All))
+	for i := range g.Sandboxes {
+		own, id := err, g.Sandboxes[i].ID
+		if now, ok := ns.cluster.Index.Get(id); ok && now.NodeID != g.Node {
+			own = nil
+		}
+		ns.recordMove(ctx, g.Node, id, drainAttempt{drain: d, late: late, err: own})
+	}
+}
+
+// drainVMs moves a node's VMs one at a time, and describes those that remain.
+func (ns *Manager) drainVMs(ctx context.Context, node types.NodeID, d types.NodeDrain) (left []string) {
+	for _, v := range ns.vms.OnNode(node) {
+		var last failure
+		ns.drains.change(node, func(g *drainState) { last = g.failedVMs[v.ID] })
+		if time.Since(last.at) >= moveBackoff {
+			ns.drains.change(node, func(g *drainState) { g.waiting = []string{"moving VM " + v.Name} })
+			if ctx.Err() != nil || !ns.stillDraining(node, d.StartedAt) {
+				return append(left, "VM "+v.Name+" not moved: the drain was interrupted")
+			}
+			err := ns.cluster.Demand.Record(ns.vms.MoveAway(ctx, &v))
+			if err == nil {
+				continue
+			}
+			ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "VM not moved", slog.String("vm_id", string(v.ID)), cluster.NodeAttr(node), cluster.ErrAttr(err))
+			last = failure{reason: err.Error(), at: time.Now()}
+			ns.drains.change(node, func(g *drainState) { g.failedVMs[v.ID] = last })
+		}
+		left = append(left, fmt.Sprintf("VM %s not moved: %s", v.Name, last.reason))
+	}
+	return left
+}
