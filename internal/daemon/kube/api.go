@@ -88,10 +88,16 @@ type object struct {
 		Annotations       map[string]string
 		DeletionTimestamp string
 	}
-	Spec   struct{ NodeName string }
+	Spec struct {
+		NodeName      string
+		Unschedulable bool
+		Taints        []taint
+	}
 	Status struct{ Phase string }
 	Data   map[string][]byte
 }
+
+type taint struct{ Key string }
 
 func (a *API) list(ctx context.Context, path string) ([]object, error) {
 	var all struct{ Items []object }

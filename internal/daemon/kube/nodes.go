@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -26,13 +25,16 @@ const versionAnnotation = "cloister.dev/version"
 type action string
 
 const (
-	noAction     action = ""
-	cordon       action = "cordon"
-	uncordon     action = "uncordon"
-	drain        action = "drain"
-	createGuard  action = "create guard"
-	deleteGuard  action = "delete guard"
-	replaceGuard action = "replace guard"
+	noAction      action = ""
+	cordon        action = "cordon"
+	uncordon      action = "uncordon"
+	drain         action = "drain"
+	createGuard   action = "create guard"
+	deleteGuard   action = "delete guard"
+	replaceGuard  action = "replace guard"
+	annotateGuard action = "annotate guard"
+	drainAll      action = "drain all"
+	removeNode    action = "remove node"
 )
 
 // nextAction decides on a node. guard is nil if the node has none, and version is that of the leader.
@@ -67,18 +69,20 @@ func nextAction(n *client.Node, unschedulable bool, guard *object, version strin
 func (c *Controller) syncNodes(ctx context.Context) error {
 	nodes, err := c.Cluster.ListNodes(ctx)
 	guards, guardsErr := c.pods(ctx, "guard") // first, because a drain cordons before it evicts
-	cordoned, cordonedErr := c.Kubernetes.list(ctx, "/api/v1/nodes?fieldSelector=spec.unschedulable%3Dtrue")
-	if err = errors.Join(err, guardsErr, cordonedErr); err != nil {
+	hosts, hostsErr := c.Kubernetes.list(ctx, "/api/v1/nodes")
+	if err = errors.Join(err, guardsErr, hostsErr); err != nil {
 		return err
 	}
-	guardOf := map[string]*object{}
+	guardOf, hostOf := map[string]*object{}, map[string]*object{}
+	for i := range hosts {
+		hostOf[hosts[i].Metadata.Name] = &hosts[i]
+	}
 	for i := range guards {
 		guardOf[guards[i].Spec.NodeName] = &guards[i]
 	}
 	for _, n := range nodes {
 		if n.Labels[releaseLabel] == c.Release {
-			unschedulable := slices.ContainsFunc(cordoned, func(o object) bool { return o.Metadata.Name == n.Name })
-			err = errors.Join(err, c.apply(ctx, nextAction(&n, unschedulable, guardOf[n.Name], c.Version), &n, guardOf[n.Name]))
+			err = errors.Join(err, c.apply(ctx, decide(&n, hostOf[n.Name], guardOf[n.Name], c.Version), &n, guardOf[n.Name]))
 			delete(guardOf, n.Name)
 		}
 	}
@@ -97,6 +101,16 @@ func (c *Controller) apply(ctx context.Context, a action, n *client.Node, guard 
 		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(false)})
 	case drain:
 		_, err = c.Cluster.DrainNode(ctx, n.ID, client.DrainNodeRequest{Reason: n.CordonReason})
+	case drainAll:
+		req := client.DrainNodeRequest{All: true, Reason: cordonReason}
+		if n.Cordoned {
+			req.Reason = n.CordonReason
+		}
+		_, err = c.Cluster.DrainNode(ctx, n.ID, req)
+	case removeNode:
+		err = c.Cluster.RemoveNode(ctx, n.ID, false)
+	case annotateGuard:
+		err = c.annotateGuard(ctx, n, guard)
 	case createGuard:
 		err = c.createGuard(ctx, n)
 	case replaceGuard:

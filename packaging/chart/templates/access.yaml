@@ -19,7 +19,7 @@ metadata: {{- include "cloister.metadata" $server | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-servers, {{ $name }}-members, {{ $name }}-admin], verbs: [get, patch]}
   - {apiGroups: [""], resources: [podtemplates], resourceNames: [{{ $name }}-guard], verbs: [get]}
-  - {apiGroups: [""], resources: [pods], verbs: [list, create, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, create, patch, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -9,6 +9,8 @@ spec:
   template:
     metadata:
       labels: {{- include "cloister.labels" $node | nindent 8 }}
+      annotations:
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false" # the daemon has to move the sandboxes
     spec:
       {{- include "cloister.pod" $node | nindent 6 }}
       {{- if $ownAccount }}
@@ -27,7 +29,7 @@ metadata: {{- include "cloister.metadata" $guard | nindent 2 }}
 template:
   metadata:
     labels: {{- include "cloister.labels" $guard | nindent 6 }}
-    annotations:
+    annotations: # the leader lifts both while the node is empty
       cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
       karpenter.sh/do-not-disrupt: "true"
   spec:
