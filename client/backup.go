@@ -22,6 +22,8 @@ type OpenBackupRequest struct {
 	Passphrase string `json:"passphrase"`
 	// Images includes the files of VM disk images.
 	Images bool `json:"images,omitempty"`
+	// All includes those, and the templates, snapshots, paused sandboxes, volumes and VM disks on the server's own node.
+	All bool `json:"all,omitempty"`
 }
 
 // OpenBackup creates a backup of the server and returns its content. The caller closes it. A read fails if the stream is interrupted.

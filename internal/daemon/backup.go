@@ -28,10 +28,20 @@ func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster ID: %w", err)
 	}
-	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files()}
+	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files(), Node: d.nodeForBackup}
 	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: source.Write, Cluster: s.Cluster, Metrics: s.metrics}
 	if d.group != nil {
 		service.Shared, service.Host = s.store.Documents(serverDocuments), cfg.NodeName
 	}
 	return backup.NewService(ctx, service), nil
+}
+
+// nodeForBackup returns the node in this process, or nil.
+func (d *daemon) nodeForBackup() *backup.Node {
+	if d.node == nil {
+		return nil
+	}
+	return &backup.Node{
+		Journal: d.node.journal, Agent: d.node.agent, VMs: d.node.vms, Storage: d.cfg.Storage, StorageSize: int64(d.cfg.StorageSize),
+	}
 }

@@ -41,6 +41,12 @@ type LockHolder interface {
 	ReleaseLocks(ctx context.Context, checkpoint string) error
 }
 
+// Freezer is an Engine that can stop a guest's processes, and with them its writes to mounts, until Thaw.
+type Freezer interface {
+	// Freeze does nothing for a frozen guest. It returns ErrNotFound if the guest does not exist.
+	Freeze(ctx context.Context, id types.SandboxID) error
+}
+
 // LateMounts returns the mounts in now whose paths are not in had, the mount paths of a checkpoint. It returns ErrInvalid if now lacks a
 // path in had.
 func LateMounts(had []string, now []Mount) (late []Mount, err error) {

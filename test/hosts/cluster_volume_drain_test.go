@@ -55,24 +55,27 @@ func TestDrainEmptiesNode(t *testing.T) {
 	run("storage-class", "create", "common", "--driver", "path", "-p", "dir="+common)
 	run("volume", "create", "everywhere", "--class", "common", "--shared")
 	run("volume", "create", "single", "--class", "common")
+	run("volume", "create", "disk", "--class", "common", "--size", "32MiB")
 	run("volume", "create", "local", "--shared")
 	reachable := []appender{startAppender(t, c.Server, "everywhere", "log"), startAppender(t, c.Server, "single", "log")}
 	local := []appender{startAppender(t, c.Server, "local", "one"), startAppender(t, c.Server, "local", "two")}
+	disk := startAppender(t, c.Server, "disk", "log")
 	run("image", "add", "small", smallDisk(t))
 	run("vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
 	run("node", "uncordon", to.Name)
 
 	out, code := try(t, c.Server, "node", "drain", from.Name, "--dry-run")
 	for i := range reachable {
-		hasAll(t, out, code, 0, reachable[i].id+"  base", "sandbox "+local[i].id+" stays", "volume local stays", "VM one stays")
+		hasAll(t, out, code, 0, reachable[i].id+" base", "sandbox "+local[i].id+" stays", "volume local stays", "VM one stays")
 	}
 	out, code = try(t, c.Server, "node", "drain", from.Name, "--dry-run", "--all")
 	if hasAll(t, out, code, 0, "volume local moves", "VM one moves"); strings.Contains(out, "stays") {
 		t.Errorf("with --all, something stays: %s", out)
 	}
 
+	checkLockBlocksMove(t, c, from, reachable[0])
 	run("node", "drain", from.Name, "--all")
-	for _, a := range append(local, reachable...) {
+	for _, a := range slices.Concat(local, reachable, []appender{disk}) {
 		if box, err := c.Client().GetSandbox(t.Context(), a.id); err != nil || box.State != "running" || c.Machine(box.NodeID) != to {
 			t.Fatalf("the sandbox with volume %s: %+v, %v", a.volume, box, err)
 		}
@@ -87,6 +90,24 @@ func TestDrainEmptiesNode(t *testing.T) {
 
 	run("node", "uncordon", from.Name)
 	checkRecoveryWithVolumes(t, c, to, reachable)
+}
+
+// checkLockBlocksMove starts a drain while a sandbox holds a lock in a volume that both nodes mount. It then releases the lock.
+func checkLockBlocksMove(t *testing.T, c *harness.Cluster, from *harness.Machine, a appender) {
+	t.Helper()
+	sh := func(script string) { t.Helper(); mustRun(t, c.Server, "sandbox", "exec", "-u", "root", a.id, script) }
+	mustRun(t, c.Server, "volume", "cp", "/usr/bin/flock", a.volume+":/flock") // the template lacks it
+	sh("set -e; cat /data/flock >/bin/flock; chmod +x /bin/flock; exec 9>/data/lock; flock 9; (until [ -e /tmp/release ]; do sleep 0.1; done) >/dev/null 2>&1 &")
+	if _, err := c.Client().DrainNode(t.Context(), from.Name, client.DrainNodeRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("the drain to report the lock", func(ctx context.Context) bool {
+		n, err := c.Node(ctx, from)
+		return err == nil && slices.ContainsFunc(n.Drain.Failed, func(f client.DrainFailure) bool {
+			return f.ID == a.id && strings.Contains(f.Reason, "releases the lock")
+		})
+	})
+	sh("! flock -n /data/lock sleep 0 && : >/tmp/release && flock /data/lock sleep 0")
 }
 
 // checkRecoveryWithVolumes pauses sandboxes whose volumes outlive their node, loses that node, and resumes them.

@@ -24,8 +24,8 @@ func (bc commands) backupCommand() *cobra.Command {
 		Use:   "backup",
 		Short: "Create, list and verify backups of the server",
 		Long: "Create, list and verify backups of the server.\n\n" +
-			"A backup has the server's records, secrets, settings, events and audit log. It does not have the data\n" +
-			"of nodes: sandboxes, template images, volumes and VM disks. Set backup-to for scheduled backups.",
+			"A backup has the server's records, secrets, settings, events and audit log. `backup create --all`\n" +
+			"adds the data of the server's own node. Set backup-to for scheduled backups.",
 		Example: "  sudo cloister backup create /mnt/backups/\n  sudo cloister backup ls",
 	}, bc.createCommand(), bc.listCommand(), bc.verifyCommand())
 }
@@ -37,28 +37,35 @@ type created struct {
 }
 
 func (bc commands) createCommand() *cobra.Command {
-	var images bool
+	var req client.OpenBackupRequest
 	c := withSettings(&cobra.Command{
 		Use:   "create [FILE | DIRECTORY/ | s3://BUCKET/PREFIX | -]",
 		Short: "Back up the running server",
 		Long: "Back up the running server to an encrypted file. Run this as root on the server.\n\n" +
+			"--all adds this host's templates, snapshots, paused sandboxes, volumes and VM disks. Sandboxes that\n" +
+			"write to a volume, and running VMs, are frozen while their data is copied.\n\n" +
 			"The default location is backup-to. The command prompts for a passphrase unless the settings have one.",
-		Example: "  sudo cloister backup create /mnt/backups/\n" +
+		Example: "  sudo cloister backup create /mnt/backups/ --all\n" +
 			"  sudo cloister backup create s3://backups/cloister --s3-endpoint https://s3.example.com --images",
 		Args: optionalArg,
 	})
-	c.Flags().BoolVar(&images, "images", false, "include the files of VM disk images; default: backup-images")
+	c.Flags().BoolVar(&req.All, "all", false, "include the data of this host's node, and the files of VM disk images")
+	c.Flags().BoolVar(&req.Images, "images", false, "include the files of VM disk images; default: backup-images")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		t, err := bc.target(c, args)
 		if err != nil {
 			return err
 		}
 		if !c.Flags().Changed("images") {
-			images = t.cfg.BackupImages
+			req.Images = t.cfg.BackupImages
 		}
-		out, err := bc.create(c.Context(), t, images)
-		if err != nil || t.location == nil {
+		out, err := bc.create(c.Context(), t, req)
+		if err != nil {
 			return err
+		}
+		defer bc.Notes(leftOut(req))
+		if t.location == nil {
+			return nil
 		}
 		return bc.Print(out, func(w io.Writer) {
 			command.Row(w, fmt.Sprintf("created %s (%s)", out.Location, command.Size(out.Bytes)))
@@ -67,7 +74,19 @@ func (bc commands) createCommand() *cobra.Command {
 	return c
 }
 
-func (bc commands) create(ctx context.Context, t *target, images bool) (created, error) {
+// leftOut describes what a backup lacks.
+func leftOut(req client.OpenBackupRequest) string {
+	if req.All {
+		return "not included: running sandboxes since their last recovery point, the memory of running VMs, volumes outside the data directory, and the data of other nodes"
+	}
+	images := "VM images, "
+	if req.Images {
+		images = ""
+	}
+	return "not included: " + images + "template images, snapshots, paused sandboxes, volumes and VM disks; on a single host, --all includes them"
+}
+
+func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupRequest) (created, error) {
 	if out, ok := bc.Out.(*os.File); t.location == nil && ok && term.IsTerminal(int(out.Fd())) {
 		return created{}, &command.UsageError{Err: errors.New("standard output is a terminal: redirect it, or name a file")}
 	}
@@ -83,7 +102,8 @@ func (bc commands) create(ctx context.Context, t *target, images bool) (created,
 	}
 	api := client.NewLocal(datadir.SocketPath(t.cfg.DataDir))
 	defer api.Close()
-	content, err := api.OpenBackup(ctx, client.OpenBackupRequest{Passphrase: passphrase, Images: images})
+	req.Passphrase = passphrase
+	content, err := api.OpenBackup(ctx, req)
 	if client.IsNotFound(err) {
 		err = &command.StateError{Err: errors.New("the running server is older than 0.3: stop it, and archive admin.key, server and, if it exists, tls in its data directory with tar")}
 	}
@@ -180,6 +200,9 @@ func contentRows(w io.Writer, c *backup.Contents) {
 	}
 	command.Row(w, "records", fmt.Sprintf("keys: %d, servers: %d, joined nodes and proxies: %d, templates and snapshots: %d, volumes: %d, VMs: %d",
 		c.Keys, c.Servers, c.Members, c.Templates, c.Volumes, c.VMs))
+	if c.Node != nil {
+		command.Row(w, "node data", "templates, snapshots, paused sandboxes, volumes and VM disks: up to "+command.Size(c.Node.Bytes))
+	}
 	if len(c.MissingImages) > 0 {
 		command.Row(w, "warning", "the files of these VM disk images are not included: "+strings.Join(c.MissingImages, ", "))
 	}

@@ -90,6 +90,9 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.C
 	err = bc.Print(r, func(w io.Writer) {
 		contentRows(w, &r.Contents)
 		command.Row(w, "restored", strings.Join(append([]string{dir}, r.HostFiles...), ", "))
+		if r.NodeRetained {
+			command.Row(w, "not restored", "the node's data, because this host has its own; to replace that, run `cloister down --purge` and restore again")
+		}
 		if r.Replaced != "" {
 			command.Row(w, "moved aside", r.Replaced)
 		}

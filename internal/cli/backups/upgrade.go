@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
@@ -18,7 +19,7 @@ func BeforeUpgrade(ctx context.Context, a *command.App, cfg *config.Config) erro
 	location, err := backup.NewLocation(cfg.BackupTo, cfg)
 	var out created
 	if err == nil {
-		out, err = commands{a}.create(ctx, &target{cfg: cfg, location: location}, cfg.BackupImages)
+		out, err = commands{a}.create(ctx, &target{cfg: cfg, location: location}, client.OpenBackupRequest{Images: cfg.BackupImages})
 	}
 	if err != nil {
 		return fmt.Errorf("back up the server: %w; pass --no-backup to upgrade without a backup", err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/history"
 	"github.com/cloister-dev/cloister/internal/server/store"
@@ -72,7 +73,7 @@ func addTemplate(ctx context.Context, st *store.Store, n int) error {
 func create(tb testing.TB, s *backup.Source, images bool) []byte {
 	tb.Helper()
 	var out bytes.Buffer
-	if err := s.Write(tb.Context(), &out, passphrase, images); err != nil {
+	if err := s.Write(tb.Context(), &out, passphrase, server.BackupOptions{Images: images}); err != nil {
 		tb.Fatal(err)
 	}
 	return out.Bytes()

@@ -1,7 +1,7 @@
 // Package backup creates, verifies and restores backups of a server, and runs their schedule.
 //
 // A backup is a tar archive, compressed with zstd and encrypted by age with a passphrase. It is logical: it has the store's records
-// instead of etcd's files. docs/reference/formats.md lists its entries. The data of nodes is not part of it.
+// instead of etcd's files. docs/reference/formats.md lists its entries. The data of the server's own node is optional.
 //
 // This package only replaces files. Package server/restore reconciles a restored server with its nodes.
 package backup
@@ -10,8 +10,11 @@ import (
 	"time"
 )
 
-// format is the version of the archive layout.
-const format = 1
+// The versions of the archive layout. Only a backup with a node's data has the second.
+const (
+	format         = 1
+	formatWithNode = 2
+)
 
 // The entries of an archive.
 const (
@@ -20,10 +23,13 @@ const (
 	// dataPrefix precedes a path in the data directory, and hostPrefix an absolute path outside it.
 	dataPrefix = "data/"
 	hostPrefix = "host/"
+	// nodePrefix precedes the entries of package tree, with the node's data.
+	nodePrefix = "node/"
 )
 
 // Paths in the data directory.
 const (
+	nodeDir     = "node"
 	serverDir   = "server"
 	storeDir    = "server/store"
 	masterKey   = "server/store/master.key"
@@ -46,4 +52,15 @@ type Manifest struct {
 	Servers int `json:"servers"`
 	// Service is true if the server ran as cloister.service.
 	Service bool `json:"service,omitempty"`
+	// Node is nil unless the backup has the data of the server's own node.
+	Node *NodeData `json:"node,omitempty"`
+}
+
+// NodeData describes the node's data in a backup.
+type NodeData struct {
+	// Bytes is the disk space that it needs without reflinks.
+	Bytes int64 `json:"bytes"`
+	// Storage and StorageSize are the host's settings of those names.
+	Storage     string `json:"storage,omitempty"`
+	StorageSize int64  `json:"storage_size,omitempty"`
 }

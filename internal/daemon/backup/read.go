@@ -38,6 +38,8 @@ type Archive struct {
 	plain   io.Reader
 	entries *tar.Reader
 	release func()
+	// node receives the node's data. If it is nil, those entries are skipped.
+	node *nodeRestore
 }
 
 // Open reads the start of a backup, or of a tar archive of a data directory. It calls passphrase only if the file is encrypted.
@@ -111,8 +113,8 @@ func (a *Archive) readManifest() error {
 	if err != nil {
 		return damaged(err)
 	}
-	if m := &a.Manifest; m.Format < 1 || m.Format > format {
-		return errdefs.Unsupportedf("the backup has format %d, and this version reads up to %d: use cloister %.40s or later", m.Format, format, m.Version)
+	if m := &a.Manifest; m.Format < 1 || m.Format > formatWithNode {
+		return errdefs.Unsupportedf("the backup has format %d, and this version reads up to %d: use cloister %.40s or later", m.Format, formatWithNode, m.Version)
 	}
 	return nil
 }
@@ -140,6 +142,9 @@ func (a *Archive) extract(dir string, skip func(name string) bool) error {
 			return damaged(err)
 		}
 		name, err := a.nameOf(h)
+		if err == nil && a.node != nil && a.isNodeData(h) {
+			err = a.node.Add(h, checkedReader{a.entries})
+		}
 		if err != nil {
 			return err
 		}
@@ -160,12 +165,16 @@ func (a *Archive) extract(dir string, skip func(name string) bool) error {
 	return err
 }
 
-// nameOf returns the relative path to extract an entry to, or "" for a directory.
+func (a *Archive) isNodeData(h *tar.Header) bool {
+	return a.Manifest.Node != nil && strings.HasPrefix(h.Name, nodePrefix)
+}
+
+// nameOf returns the relative path to extract an entry to, or "" for a directory and for the node's data.
 func (a *Archive) nameOf(h *tar.Header) (string, error) {
 	name := path.Clean(h.Name)
 	top, _, _ := strings.Cut(name, "/")
 	switch {
-	case h.Typeflag == tar.TypeDir:
+	case h.Typeflag == tar.TypeDir, a.isNodeData(h):
 		return "", nil
 	case a.Manifest.Format == 0 && top == "node":
 		return "", errdefs.Unsupportedf("the archive includes the node's data: extract it into an empty data directory with `tar -xpf`, and run `cloister up --detach`")

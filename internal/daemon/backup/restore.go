@@ -44,6 +44,8 @@ type Restored struct {
 	Replaced string `json:"replaced,omitempty"`
 	// OwnIdentity means that this host was one of the cluster's several servers, and has retained its start flags and launch ID.
 	OwnIdentity bool `json:"own_identity,omitempty"`
+	// NodeRetained means that the backup has a node's data, and the host has retained its own instead.
+	NodeRetained bool `json:"node_retained,omitempty"`
 	// HostFiles are the files outside the data directory that the restore created.
 	HostFiles []string `json:"host_files,omitempty"`
 	// Skipped maps each file outside the data directory that the restore left unchanged to the backup's copy of it.
@@ -69,13 +71,31 @@ func (a *Archive) Restore(ctx context.Context, opt RestoreOptions) (_ Restored, 
 		return Restored{}, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(staging)) }()
-	var r Restored
+	if a.Manifest.Node != nil {
+		if a.node, err = beginNodeRestore(ctx, opt.DataDir, a.Manifest.Node); err != nil {
+			return Restored{}, err
+		}
+	}
+	if a.node != nil {
+		defer func() { err = errors.Join(err, a.node.cleanUp(ctx)) }()
+	}
+	return a.restoreVia(ctx, staging, opt)
+}
+
+// restoreVia extracts the backup to staging, checks it, and moves it into place.
+func (a *Archive) restoreVia(ctx context.Context, staging string, opt RestoreOptions) (r Restored, err error) {
+	r.NodeRetained = a.Manifest.Node != nil && a.node == nil
 	if r.Contents, err = a.stage(ctx, staging, true); err != nil {
 		return Restored{}, err
 	}
 	data := filepath.Join(staging, dataPrefix)
 	if err := errors.Join(restore.Mark(filepath.Join(data, serverDir), r.CreatedAt), r.reuseImages(opt.DataDir, data), r.chooseIdentity(data, opt)); err != nil {
 		return Restored{}, err
+	}
+	if a.node != nil {
+		if err := a.node.place(); err != nil {
+			return Restored{}, fmt.Errorf("restore the node's data: %w", err)
+		}
 	}
 	aside := filepath.Join(opt.DataDir, ReplacedDir, time.Now().UTC().Format("20060102T150405.000Z"))
 	if err := r.placeHostFiles(filepath.Join(staging, hostPrefix), filepath.Join(aside, "from-backup"), opt.DataDir); err != nil {

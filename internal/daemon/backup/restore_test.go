@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/history"
 	"github.com/cloister-dev/cloister/internal/server/store"
@@ -257,7 +258,7 @@ func TestBadArchivesChangeNothing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s, stop := openServer(t, dir)
-	if err := s.Write(t.Context(), io.Discard, "too short", false); !errors.Is(err, errdefs.ErrInvalid) {
+	if err := s.Write(t.Context(), io.Discard, "too short", server.BackupOptions{}); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("a short passphrase: %v, want ErrInvalid", err)
 	}
 	good := create(t, s, false)
@@ -275,7 +276,7 @@ func TestBadArchivesChangeNothing(t *testing.T) {
 		"truncated":        {good[:len(good)-20], errdefs.ErrInvalid, "truncated or damaged"},
 		"flipped bit":      {flipped, errdefs.ErrInvalid, "truncated or damaged"},
 		"wrong passphrase": {encrypted(t, "another passphrase", nil), errdefs.ErrDenied, "passphrase"},
-		"newer format":     {encrypted(t, passphrase, tarOf(t, tar.Header{Name: "manifest.json", Linkname: `{"format":2,"version":"9.0"}`})), errdefs.ErrUnsupported, "use cloister 9.0"},
+		"newer format":     {encrypted(t, passphrase, tarOf(t, tar.Header{Name: "manifest.json", Linkname: `{"format":3,"version":"9.0"}`})), errdefs.ErrUnsupported, "use cloister 9.0"},
 		"foreign age file": {encrypted(t, passphrase, tarOf(t, tar.Header{Name: "photo.jpg"})), errdefs.ErrInvalid, "not a Cloister backup"},
 		"other directory":  {tarOf(t, tar.Header{Name: "var/lib/cloister/server/store/master.key"}), errdefs.ErrInvalid, "top level"},
 		"only the key":     {tarOf(t, tar.Header{Name: "server/store/master.key", Linkname: key}), errdefs.ErrInvalid, "contains the records"},

@@ -50,7 +50,7 @@ type Config struct {
 	Schedule
 	DataDir, ClusterID string
 	// Write is Source.Write.
-	Write   func(ctx context.Context, w io.Writer, passphrase string, images bool) error
+	Write   func(ctx context.Context, w io.Writer, passphrase string, opt server.BackupOptions) error
 	Cluster *cluster.Cluster
 	Metrics prometheus.Registerer
 	// Shared stores the last backup for all of several servers. It is nil on a single server, which uses a file.
@@ -97,6 +97,7 @@ func NewService(ctx context.Context, cfg Config) *Service {
 			_ = os.RemoveAll(filepath.Join(cfg.DataDir, serverDir, f.Name())) // the next start tries again
 		}
 	}
+	_ = os.RemoveAll(filepath.Join(cfg.DataDir, nodeDir, nodeCopyDir)) // likewise
 	with := promauto.With(cfg.Metrics)
 	with.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "cloister_backup_last_success_timestamp_seconds", Help: "Time of the last backup of the server, or 0 if there has been none.",
@@ -106,14 +107,14 @@ func NewService(ctx context.Context, cfg Config) *Service {
 }
 
 // Write writes an encrypted backup to w. Concurrent calls wait for each other.
-func (s *Service) Write(ctx context.Context, w io.Writer, passphrase string, images bool) error {
+func (s *Service) Write(ctx context.Context, w io.Writer, passphrase string, opt server.BackupOptions) error {
 	select {
 	case s.writing <- struct{}{}:
 		defer func() { <-s.writing }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return s.cfg.Write(ctx, w, passphrase, images)
+	return s.cfg.Write(ctx, w, passphrase, opt)
 }
 
 // Status returns the last backup, and the error of the schedule.
@@ -207,7 +208,9 @@ func (s *Service) create(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("read the passphrase: %w", err)
 	}
-	if err := s.cfg.To.Put(ctx, name, func(w io.Writer) error { return s.Write(ctx, w, passphrase, s.cfg.Images) }); err != nil {
+	if err := s.cfg.To.Put(ctx, name, func(w io.Writer) error {
+		return s.Write(ctx, w, passphrase, server.BackupOptions{Images: s.cfg.Images})
+	}); err != nil {
 		return fmt.Errorf("store %s: %w", s.cfg.To.Path(name), err)
 	}
 	s.wroteTo.Store(true)

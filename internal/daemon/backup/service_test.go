@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -50,7 +51,7 @@ func (s *scheduled) restart(t *testing.T) {
 			To: must(backup.NewLocation(s.dir, nil))(t), Interval: 24 * time.Hour, Keep: 3, Passphrase: func() (string, error) { return passphrase, nil },
 		},
 		DataDir: s.dataDir, ClusterID: "0123456789abcdef", Cluster: s.cluster.Cluster,
-		Write: func(_ context.Context, w io.Writer, _ string, _ bool) error {
+		Write: func(_ context.Context, w io.Writer, _ string, _ server.BackupOptions) error {
 			_, err := io.WriteString(w, "content")
 			if s.failing.Load() {
 				return errors.New("disk is full")

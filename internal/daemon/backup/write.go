@@ -20,9 +20,11 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/daemon/backup/tree"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/history"
 	"github.com/cloister-dev/cloister/internal/server/store"
@@ -43,6 +45,8 @@ type Source struct {
 	Audit            *audit.Log
 	// HostFiles are the absolute paths of the settings files, and of the files and directories that the settings refer to.
 	HostFiles []string
+	// Node returns the node in this process, or nil if there is none.
+	Node func() *Node
 }
 
 // CheckPassphrase rejects a passphrase that is too short for a new backup. Errors: ErrInvalid.
@@ -63,13 +67,16 @@ type entry struct {
 
 // snapshot is a consistent set of entries. Its files are open, so the server can replace or delete them meanwhile.
 type snapshot struct {
-	dataDir string
-	entries []entry
+	dataDir  string
+	manifest Manifest
+	entries  []entry
+	// nodeCopy is the directory with the copy of the node's data, or empty.
+	nodeCopy string
 }
 
-// Write writes an encrypted backup to w, with the VM disk images if images is set. It writes nothing until it has read the store and
-// opened all files. Errors: ErrInvalid for a short passphrase.
-func (s *Source) Write(ctx context.Context, w io.Writer, passphrase string, images bool) error {
+// Write writes an encrypted backup to w. It writes nothing until it has read the store and opened or copied all files.
+// Errors: ErrInvalid for a short passphrase, or for All on a host that is not both the only server and a node.
+func (s *Source) Write(ctx context.Context, w io.Writer, passphrase string, opt server.BackupOptions) error {
 	if err := CheckPassphrase(passphrase); err != nil {
 		return err
 	}
@@ -80,9 +87,18 @@ func (s *Source) Write(ctx context.Context, w io.Writer, passphrase string, imag
 	recipient.SetWorkFactor(workFactor)
 	snap := &snapshot{dataDir: s.DataDir}
 	defer snap.close()
-	if err := s.collect(ctx, snap, images); err != nil {
+	err = s.collect(ctx, snap, opt.Images || opt.All)
+	if err == nil && opt.All { // after the records, because a restore handles a node that is newer than them
+		err = s.collectNode(ctx, snap)
+	}
+	if err == nil {
+		err = snap.addJSON(manifestEntry, snap.manifest)
+	}
+	if err != nil {
 		return err
 	}
+	last := len(snap.entries) - 1
+	snap.entries = slices.Concat(snap.entries[last:], snap.entries[:last]) // the manifest comes first
 	encrypted, err := age.Encrypt(w, recipient)
 	if err != nil {
 		return fmt.Errorf("encrypt the backup: %w", err)
@@ -106,9 +122,7 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 	}
 	m.Servers = max(1, len(servers)) // a single server has no record
 	m.Service = systemd.Of(ctx, os.Getpid()) == config.MainUnit
-	if err := snap.addJSON(manifestEntry, m); err != nil {
-		return err
-	}
+	snap.manifest = m
 	err = s.Audit.Freeze(ctx, func(ctx context.Context) error { // the store has the head of the audit log
 		records, err := s.Store.Export(ctx)
 		if err != nil {
@@ -125,6 +139,15 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 		return err
 	}
 	return snap.addData(imagesDir)
+}
+
+func (s *Source) collectNode(ctx context.Context, snap *snapshot) (err error) {
+	if s.Node == nil || s.Node() == nil || snap.manifest.Servers > 1 {
+		return errdefs.Invalidf("only a host that is both the only server and a node can be backed up whole: omit --all")
+	}
+	snap.manifest.Format, snap.nodeCopy = formatWithNode, filepath.Join(s.DataDir, nodeDir, nodeCopyDir)
+	snap.manifest.Node, err = s.Node().stage(ctx, filepath.Join(s.DataDir, nodeDir), snap.nodeCopy)
+	return err
 }
 
 // addHistory copies the history to a temporary file, which has no name once it is open.
@@ -227,6 +250,11 @@ func (s *snapshot) compress(ctx context.Context, w io.Writer) error {
 			return fmt.Errorf("write %s to the backup: %w", e.name, err)
 		}
 	}
+	if s.nodeCopy != "" {
+		if err := tree.Write(ctx, archive, s.nodeCopy, nodePrefix); err != nil {
+			return fmt.Errorf("write the node's data to the backup: %w", err)
+		}
+	}
 	return errors.Join(archive.Close(), compressed.Close())
 }
 
@@ -234,6 +262,7 @@ func (s *snapshot) close() {
 	for _, e := range s.entries {
 		_ = e.body.Close() // read-only
 	}
+	_ = os.RemoveAll(s.nodeCopy) // the next backup or start tries again
 }
 
 // contextReader is a reader that fails once its context is canceled.

@@ -1,7 +1,13 @@
 package kube
 
 import (
+	"cmp"
 	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -54,6 +60,38 @@ func TestAutoscalerRemovesHost(t *testing.T) {
 	} {
 		if got := decide(&tc.node, tc.host, tc.guard, ""); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+// TestSyncNodes runs one round against a fake of both APIs, with a tainted host and an empty one.
+func TestSyncNodes(t *testing.T) {
+	labels := `"labels":{"` + releaseLabel + `":"a"}`
+	responses := map[string]string{
+		"/v1/nodes":                  `[{"id":"n1","name":"tainted","sandboxes":1,` + labels + `},{"id":"n2","name":"empty",` + labels + `}]`,
+		"/api/v1/nodes":              `{"items":[{"metadata":{"name":"tainted"},"spec":{"taints":[{"key":"karpenter.sh/disrupted"}]}},{"metadata":{"name":"empty"}}]}`,
+		"/api/v1/namespaces/ns/pods": `{"items":[{"metadata":{"name":"guard-2"},"spec":{"nodeName":"empty"}}]}`,
+	}
+	writes := make(chan string, 10)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); r.Method != http.MethodGet {
+			writes <- r.Method + " " + r.URL.Path + " " + strings.TrimSpace(string(body))
+		}
+		_, _ = io.WriteString(w, cmp.Or(responses[r.URL.Path], "{}"))
+	}))
+	defer server.Close()
+	c := &Controller{Kubernetes: &API{server.URL, "ns", os.DevNull, server.Client()}, Cluster: client.New(server.URL, "key"), Release: "a"}
+	if err := c.syncNodes(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	close(writes)
+	for _, want := range []string{
+		`POST /v1/nodes/n1/drain {"reason":"cordoned in Kubernetes","all":true}`,
+		`PATCH /api/v1/namespaces/ns/pods/guard-2 {"metadata":{"annotations":{"cluster-autoscaler.kubernetes.io/safe-to-evict":"true","karpenter.sh/do-not-disrupt":null}}}`,
+		"",
+	} {
+		if got := <-writes; got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

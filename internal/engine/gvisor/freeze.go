@@ -34,6 +34,18 @@ const (
 	callPoll = 50 * time.Millisecond
 )
 
+// Freeze stops a guest's processes. See engine.Freezer.
+func (e *Engine) Freeze(ctx context.Context, id types.SandboxID) error {
+	g, err := e.guests.Find(id)
+	if err != nil {
+		return err
+	}
+	if !g.running() {
+		return engine.NotRunning(id)
+	}
+	return e.freeze(ctx, g)
+}
+
 // Thaw implements engine.Engine.
 func (e *Engine) Thaw(ctx context.Context, id types.SandboxID) error {
 	g, err := e.guests.Find(id)

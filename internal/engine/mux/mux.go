@@ -21,6 +21,7 @@ type Main interface { //nolint:interfacebloat // it only combines the optional i
 	engine.Addresser
 	engine.LockHolder
 	engine.Chowner
+	engine.Freezer
 	engine.Extractor
 	engine.Versioner
 	engine.Sharer

@@ -18,6 +18,7 @@ type first struct {
 	engine.LockHolder
 	engine.Addresser
 	engine.Chowner
+	engine.Freezer
 	engine.Extractor
 	engine.Versioner
 	engine.Sharer

@@ -72,20 +72,36 @@ func Was(fd int, inode uint64, born int64) bool {
 
 // MarkCopy records that a tree is a complete copy of one whose newest ctime was changed. Nothing may write to the tree during the call.
 func MarkCopy(dir string, changed time.Time) {
-	if first, copied, ok := markOf(dir); ok && !changed.After(copied) { // the source was an unchanged copy, and its attribute came along
-		changed = first
-	}
+	changed = LastChange(dir, changed) // the source's attribute came along
 	for delay := markDelay; delay < time.Minute; delay *= 2 {
 		end := time.Now().Add(delay)
 		if unix.Setxattr(dir, treeAttr, fmt.Appendf(nil, "%d %d", changed.UnixNano(), end.UnixNano()), 0) != nil {
 			return
 		}
 		if left := time.Until(end); left > 0 {
-			time.Sleep(left + markDelay) // ctimes lag behind the clock, and each later change must be after end
+			<-time.After(left + markDelay) // ctimes lag behind the clock, and each later change must be after end
 			return
 		}
 	}
 }
+
+// LastChange returns when the content of a tree last changed, given its newest ctime. That is earlier if the tree is an unchanged copy.
+func LastChange(dir string, newest time.Time) time.Time {
+	if changed, copied, ok := markOf(dir); ok && !newest.After(copied) {
+		return changed
+	}
+	return newest
+}
+
+// Renew marks a tree as a new copy of the same source, if it has the mark of MarkCopy.
+func Renew(dir string) {
+	if changed, _, ok := markOf(dir); ok {
+		MarkCopy(dir, changed)
+	}
+}
+
+// Unmark removes the mark of MarkCopy.
+func Unmark(dir string) { _ = unix.Removexattr(dir, treeAttr) } // usually missing
 
 func markOf(dir string) (changed, copied time.Time, ok bool) {
 	var from, to int64

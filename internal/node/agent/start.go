@@ -355,6 +355,9 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 		return gs.markLost(ctx, in, fmt.Sprintf("the sandbox's network was missing after the node restarted: %v", err))
 	}
 	r := in.record()
+	if len(r.Volumes) > 0 { // the last process may have exited during a backup
+		_ = gs.engine.Thaw(ctx, in.id) // the ping below shows a failure
+	}
 	line := journal.Line{Time: now(), Level: "info", Message: "sandbox adopted after a restart of the node"}
 	if g, err := gs.pingGuest(ctx, in, adoptTimeout, adoptTimeout); err != nil {
 		// It may only be busy, and it belongs to a user, so keep it.

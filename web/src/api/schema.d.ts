@@ -525,6 +525,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/nodes/{id}/drain-plan": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List what a drain would move, leave or kill.
+         * @description The request changes nothing. It evaluates each move by itself, against the current capacity.
+         */
+        get: operations["planDrain"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/openapi.json": {
         parameters: {
             query?: never;
@@ -3255,6 +3275,8 @@ export interface components {
         };
         /** @description A backup to create. */
         CreateBackup: {
+            /** @description Include those, and the templates, snapshots, paused sandboxes, volumes and VM disks on the server's own node. */
+            all?: boolean;
             /** @description Include the files of VM disk images. */
             images?: boolean;
             /** @description Encrypts the backup. At least 12 characters. */
@@ -3696,6 +3718,7 @@ export interface components {
         };
         /** @description The progress of a drain. */
         Drain: {
+            all?: boolean;
             /** Format: date-time */
             deadline?: string;
             /**
@@ -3724,6 +3747,8 @@ export interface components {
         };
         /** @description Options for draining a node. */
         DrainNode: {
+            /** @description Also move the VMs, and the local volumes that sandboxes mount. */
+            all?: boolean;
             /** @description Kill sandboxes that cannot be moved. */
             force?: boolean;
             /** @description Number of sandboxes to move concurrently. Default: 4. */
@@ -3734,6 +3759,23 @@ export interface components {
              * @description Time limit of the drain; 0 for none.
              */
             timeout_seconds?: number;
+        };
+        /** @description What a drain would do with one object. */
+        DrainStep: {
+            /**
+             * @description What happens to it.
+             * @enum {string}
+             */
+            action: "move" | "stay" | "kill";
+            id: string;
+            /**
+             * @description The type of the object.
+             * @enum {string}
+             */
+            kind: "sandbox" | "volume" | "vm";
+            name?: string;
+            /** @description Why it would not move. */
+            reason?: string;
         };
         /** @description A request to duplicate a VM. */
         DuplicateVM: {
@@ -6686,6 +6728,38 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Node"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+        };
+    };
+    planDrain: {
+        parameters: {
+            query?: {
+                /** @description Plan a drain that also moves VMs and mounted local volumes. */
+                all?: boolean;
+                /** @description Plan a drain that kills the sandboxes that cannot move. */
+                force?: boolean;
+            };
+            header?: never;
+            path: {
+                /** @description Node ID or name. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrainStep"][];
                 };
             };
             400: components["responses"]["BadRequest"];

@@ -148,6 +148,7 @@ CreateBackup:
   _: A backup to create.
   passphrase: Encrypts the backup. At least 12 characters.
   images: Include the files of VM disk images.
+  all: Include those, and the templates, snapshots, paused sandboxes, volumes and VM disks on the server's own node.
 
 CreateDiskImage:
   _: A request to create a VM image.

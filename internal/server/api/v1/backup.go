@@ -75,7 +75,7 @@ func (h *backupHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	out := &backupWriter{to: w}
-	err := h.backups.Write(r.Context(), out, body.Passphrase, body.Images)
+	err := h.backups.Write(r.Context(), out, body.Passphrase, server.BackupOptions{Images: body.Images, All: body.All})
 	if err != nil && out.started {
 		panic(http.ErrAbortHandler)
 	}

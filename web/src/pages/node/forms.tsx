@@ -53,7 +53,11 @@ export function DrainForm({ node, close }: Props) {
         unwrap(
           api.POST('/v1/nodes/{id}/drain', {
             params: { path: { id: node.id } },
-            body: { all: values.all === 'yes' || undefined, force: values.force === 'yes' || undefined, reason: values.reason || undefined },
+            body: {
+              all: values.all === 'yes' || undefined,
+              force: values.force === 'yes' || undefined,
+              reason: values.reason || undefined,
+            },
           }),
         )
       }
