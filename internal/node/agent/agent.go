@@ -41,6 +41,7 @@ type Agent struct {
 	pressure          warmpool.Gauge
 	used              *meter
 	acked             atomic.Int64              // the last change that the server has acknowledged
+	withdrawals       atomic.Int64              // counts the damaged checkpoints that the node has stopped listing
 	stopping          atomic.Bool               // this process is shutting down
 	cordoned          atomic.Bool               // the server schedules no new sandboxes on the node
 	serverExpiryUntil atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
@@ -128,6 +129,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.requestWakes(ctx) })
 	g.Go(func() error { a.artifacts.transfers.Run(ctx); return nil })
 	g.Go(func() error { a.guests.sweepSentries(ctx); return nil })
+	g.Go(func() error { a.saves.Scrub(ctx); return nil })
+	g.Go(func() error { a.watchDamage(ctx); return nil })
 	g.Go(func() error { a.RunVolumes(ctx); return nil })
 	g.Go(func() error { return a.watchVolumes(ctx) })
 	err := g.Wait()

@@ -71,6 +71,7 @@ type checkpoints interface {
 	Bytes() int64
 	// Parcel returns the sandbox metadata that was transferred with a checkpoint.
 	Parcel(id string) ([]byte, error)
+	scrubber
 	transfer.Checkpoints
 }
 

@@ -27,7 +27,8 @@ func (a *Agent) Guard(ctx context.Context, req *agentv1.GuardRequest) (*agentv1.
 		return nil, wire.ToConnectError(otherGeneration(&r.Sandbox, req.GetGeneration()))
 	case r.State != types.StatePaused:
 		return nil, wire.ToConnectError(errdefs.Conflictf("sandbox %s is %s, not paused", in.id, r.State))
-	case r.Guarded == req.GetGuarded():
+	}
+	if in.guardedGeneration.Store(r.Generation); r.Guarded == req.GetGuarded() {
 		return &agentv1.GuardResponse{}, nil
 	}
 	r.Guarded = req.GetGuarded()

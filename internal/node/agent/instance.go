@@ -23,6 +23,8 @@ type instance struct {
 	op chan struct{}
 	// saving is set while a running sandbox is saved for a fork or a snapshot.
 	saving atomic.Bool
+	// guardedGeneration is the generation at which a server last guarded the sandbox. Its replicas are valid only for that one.
+	guardedGeneration atomic.Int64
 
 	mu          sync.Mutex
 	rec         journal.Record // as last written to the journal

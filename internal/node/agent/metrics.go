@@ -18,6 +18,7 @@ type metrics struct {
 	seconds    *prometheus.HistogramVec
 	builds     *prometheus.HistogramVec
 	saves      *prometheus.HistogramVec
+	damaged    prometheus.Counter
 	reconciled prometheus.Gauge
 	reported   prometheus.Gauge
 	sampled    prometheus.Gauge
@@ -46,6 +47,9 @@ func newMetrics() *metrics {
 			Name: "cloister_node_checkpoint_seconds", Help: "Duration of pauses, resumes, snapshots and rollbacks.",
 			Buckets: []float64{.01, .02, .04, .06, .08, .12, .16, .32, .64, 1.28, 2.5, 5, 10, 30, 60, 300},
 		}, []string{"op", "result"}),
+		damaged: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "cloister_node_damaged_checkpoints_total", Help: "Checkpoints that did not match their checksums.",
+		}),
 		reconciled: success("reconcile"), reported: success("report"), sampled: success("sample"),
 	}
 }
@@ -55,7 +59,7 @@ func (m *metrics) register(reg prometheus.Registerer, other prometheus.Collector
 	if reg == nil {
 		return nil
 	}
-	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.reconciled, m.reported, m.sampled, other} {
+	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.damaged, m.reconciled, m.reported, m.sampled, other} {
 		if err := reg.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}

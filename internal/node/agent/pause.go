@@ -263,6 +263,9 @@ func (sv *saver) recoverPaused(ctx context.Context, in *instance) error {
 	if err != nil && r.State == types.StatePausing {
 		return sv.guests.markLost(ctx, in, "the sandbox's process exited during a pause while the node was down")
 	}
+	if err != nil && r.State == types.StatePaused && r.Guarded { // the server recovers a sandbox that the node does not report
+		return sv.guests.clear(ctx, in)
+	}
 	if err != nil {
 		return sv.guests.markLost(ctx, in, fmt.Sprintf("the sandbox's pause checkpoint is missing or damaged: %v", err))
 	}

@@ -78,6 +78,9 @@ func (a *Agent) Recover(ctx context.Context) error {
 // loadRecord rebuilds the in-memory state for a record.
 func (a *Agent) loadRecord(r *journal.Record) *instance {
 	in := newInstance(r)
+	if r.Guarded {
+		in.guardedGeneration.Store(r.Generation)
+	}
 	a.add(in)
 	if r.State != types.StateCreating {
 		a.indexKey(in)

@@ -28,7 +28,7 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	if err != nil {
 		return nil, err
 	}
-	caps, c := a.guests.engine.Caps(), &a.cfg
+	caps, c, withdrawals := a.guests.engine.Caps(), &a.cfg, a.withdrawals.Load()
 	req := &nodev1.RegisterRequest{
 		NodeId: string(a.node), Name: c.Name, Version: c.Version, Architecture: c.Architecture, Kernel: c.Kernel,
 		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), types.CapabilityEgress, types.CapabilityStages)}},
@@ -68,8 +68,8 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	if a.primary && a.guests.sentries != nil {
 		a.guests.sentries.Trust(resp.GetTrustedSentries())
 	}
-	reg := &registration{epoch: resp.GetEpoch(), acked: resp.GetAcknowledgedSequence(), address: req.GetAddress()}
-	reg.full = reg.acked == 0
+	reg := &registration{epoch: resp.GetEpoch(), acked: resp.GetAcknowledgedSequence(), address: req.GetAddress(), withdrawals: withdrawals}
+	reg.full = reg.acked == 0 || withdrawals > 0
 	if reg.acked > 0 {
 		if err := a.acknowledge(ctx, reg.acked); err != nil {
 			return nil, err

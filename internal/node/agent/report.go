@@ -41,6 +41,8 @@ type registration struct {
 	uses       cputime.Cursor
 	// address is the address that the node advertised.
 	address string
+	// withdrawals is Agent.withdrawals before the node listed its checkpoints.
+	withdrawals int64
 }
 
 // reporter sends the node's reports to one server.
@@ -80,7 +82,7 @@ func (a *reporter) run(ctx context.Context) error {
 			drain(a.wakeup)
 		}
 		var err error
-		if reg == nil || reg.address != a.cfg.address() {
+		if reg == nil || reg.address != a.cfg.address() || reg.withdrawals != a.withdrawals.Load() {
 			reg, err = a.register(ctx)
 		}
 		if err == nil {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,6 +156,9 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	if err = gs.engine.Start(ctx, spec); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause // explains who canceled it and why
+		}
+		if spec.Checkpoint != "" && errors.Is(err, errdefs.ErrInvalid) {
+			gs.saves.Suspect(cmp.Or(r.Checkpoint, r.Source))
 		}
 		return fmt.Errorf("start sandbox %s: %w", in.id, err)
 	}

@@ -52,8 +52,8 @@ func endsChunk(block []byte, size int64) bool {
 	return size >= minChunk && crc32.Checksum(block, crc32.MakeTable(crc32.Castagnoli))%cutEvery == 0
 }
 
-// scanChunks calls do for each chunk in the first size bytes of a file.
-func scanChunks(ctx context.Context, f *os.File, size int64, do func(Chunk) error) error {
+// scanChunks calls do for each chunk in the first size bytes of a file. It writes the file's frames to tap.
+func scanChunks(ctx context.Context, f *os.File, size int64, tap io.Writer, do func(Chunk) error) error {
 	var c Chunk
 	sum := blake3.New()
 	var failed error
@@ -66,6 +66,7 @@ func scanChunks(ctx context.Context, f *os.File, size int64, do func(Chunk) erro
 		sum.Reset()
 	}
 	err := frames(ctx, f, size, func(off int64, frame []byte) error {
+		_, _ = tap.Write(frame) // never fails
 		for block := range slices.Chunk(frame[frameBytes:], blockBytes) {
 			if c.Bytes == 0 || off-c.Off >= maxChunk {
 				cut()
@@ -119,19 +120,24 @@ func ReadIndex(r io.Reader, size int64) (chunks []Chunk, err error) {
 type ChunkedFile struct {
 	f    *os.File
 	size int64
+	// verify takes the checksum of a complete read.
+	verify func(sum uint32) error
 }
 
-// Open opens one of the engine's files, or returns ErrNotFound.
+// Open opens one of the engine's files, or returns ErrNotFound or ErrDamaged.
 func (h *Held) Open(name string) (*ChunkedFile, error) {
 	size, ok := h.Manifest.Files[name]
 	if !ok {
 		return nil, errdefs.NotFoundf("checkpoint %s has no file %.80q", h.Manifest.ID, name)
 	}
+	if err := h.Damage(); err != nil {
+		return nil, err
+	}
 	f, err := os.Open(filepath.Join(h.Dir, name)) //nolint:gosec // a name of the manifest
 	if err != nil {
 		return nil, fmt.Errorf("read checkpoint %s: %w", h.Manifest.ID, err)
 	}
-	return &ChunkedFile{f, size}, nil
+	return &ChunkedFile{f, size, func(sum uint32) error { return h.store.compare(h.entry, name, sum) }}, nil
 }
 
 // Size returns the file's size in bytes.
@@ -140,9 +146,13 @@ func (f *ChunkedFile) Size() int64 { return f.size }
 // Close closes the file.
 func (f *ChunkedFile) Close() { _ = f.f.Close() } // read-only
 
-// Scan calls do for each chunk.
+// Scan calls do for each chunk. It returns ErrDamaged only after the last one.
 func (f *ChunkedFile) Scan(ctx context.Context, do func(Chunk) error) error {
-	return scanChunks(ctx, f.f, f.size, do)
+	sum := newSum()
+	if err := scanChunks(ctx, f.f, f.size, sum, do); err != nil {
+		return err
+	}
+	return f.verify(sum.Sum32())
 }
 
 // Pack returns a packed chunk.

@@ -8,5 +8,8 @@
 // A checkpoint is transferred as a Head followed by the frames of each file, which extent.go describes. An Import writes them to disk and
 // resumes an interrupted transfer. It copies the parts of a large file that a related checkpoint has; see chunk.go.
 //
-// A Store is safe for concurrent use. Its mutex is never held across I/O. IDs with an operation in flight are in busy.
+// Each file gets a checksum in the background, which every copy and a periodic scrub verify; see checksum.go.
+//
+// A Store is safe for concurrent use. Its mutex is never held across I/O. IDs with an operation in flight are in busy. Lock order:
+// entry.dirLock, then Store.mu.
 package checkpoint

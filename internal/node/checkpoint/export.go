@@ -25,13 +25,16 @@ type Head struct {
 	Manifest Manifest `json:"manifest"`
 	// Parcel is the sandbox's metadata. It is opaque to the store.
 	Parcel []byte `json:"parcel,omitempty"`
+	// Checksums are those that the sender knows. Releases before 0.4 neither send nor read them.
+	Checksums Checksums `json:"checksums,omitempty"`
 }
 
 // ParseHead parses and validates a header from another node. Errors: ErrInvalid, ErrUnsupported.
 func ParseHead(raw []byte) (*Head, error) {
 	var parts struct {
-		Manifest json.RawMessage `json:"manifest"`
-		Parcel   []byte          `json:"parcel"`
+		Manifest  json.RawMessage `json:"manifest"`
+		Parcel    []byte          `json:"parcel"`
+		Checksums Checksums       `json:"checksums"`
 	}
 	if err := json.Unmarshal(raw, &parts); err != nil {
 		return nil, errdefs.Invalidf("parse the head of a checkpoint: %v", err)
@@ -46,7 +49,7 @@ func ParseHead(raw []byte) (*Head, error) {
 	if n := len(m.Files); n > maxFiles {
 		return nil, errdefs.Invalidf("checkpoint %s has %d files: expected at most %d", m.ID, n, maxFiles)
 	}
-	return &Head{Manifest: m, Parcel: parts.Parcel}, nil
+	return &Head{Manifest: m, Parcel: parts.Parcel, Checksums: parts.Checksums}, nil
 }
 
 // maxFiles is far more than any engine writes.
@@ -72,7 +75,7 @@ func (h *Held) SendFrom(ctx context.Context, w io.Writer, name string, from int6
 }
 
 // Send writes the frames of one file for Import.Receive, starting at an offset that Import.Next returned. It also reads the data before the
-// offset, for the checksum. Errors: ErrNotFound, and ErrInvalid for a bad offset.
+// offset, for the checksum. Errors: ErrNotFound, ErrDamaged, and ErrInvalid for a bad offset.
 func (h *Held) Send(ctx context.Context, w io.Writer, name string, from int64) error {
 	f, err := h.Open(name)
 	if err != nil {
@@ -82,7 +85,7 @@ func (h *Held) Send(ctx context.Context, w io.Writer, name string, from int64) e
 	if from < 0 || from > f.size || from%segmentBytes != 0 {
 		return errdefs.Invalidf("file %s of checkpoint %s at offset %d: expected a multiple of %d up to %d", name, h.Manifest.ID, from, segmentBytes, f.size)
 	}
-	if err := sendFile(ctx, w, f.f, f.size, from); err != nil {
+	if err := sendFile(ctx, w, f, from); err != nil {
 		return fmt.Errorf("send %s of checkpoint %s: %w", name, h.Manifest.ID, err)
 	}
 	return nil

@@ -31,7 +31,7 @@ const (
 )
 
 // newSum returns the checksum for a file's frames: CRC-32C (RFC 3720, appendix B.4), which CPUs accelerate.
-func newSum() hash.Hash { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
+func newSum() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
 // zeros is what a block is compared with.
 //
@@ -89,10 +89,11 @@ func putHeader(frame []byte, off int64, n int) {
 	binary.BigEndian.PutUint32(frame[8:], uint32(n)) //nolint:gosec // at most a segment
 }
 
-// sendFile writes the frames of a file, starting at the segment boundary from. The checksum also covers the skipped frames.
-func sendFile(ctx context.Context, w io.Writer, f *os.File, size, from int64) error {
+// sendFile writes the frames of a file, starting at the segment boundary from. The checksum also covers the skipped frames. If verify
+// rejects it, the last frame is not written, so no receiver accepts the file.
+func sendFile(ctx context.Context, w io.Writer, f *ChunkedFile, from int64) error {
 	sum := newSum()
-	err := frames(ctx, f, size, func(off int64, frame []byte) error {
+	err := frames(ctx, f.f, f.size, func(off int64, frame []byte) error {
 		_, _ = sum.Write(frame) // never fails
 		if off < from {
 			return nil
@@ -100,11 +101,14 @@ func sendFile(ctx context.Context, w io.Writer, f *os.File, size, from int64) er
 		_, err := w.Write(frame)
 		return err
 	})
+	if err == nil {
+		err = f.verify(sum.Sum32())
+	}
 	if err != nil {
 		return err
 	}
 	last := make([]byte, frameBytes, frameBytes+crc32.Size)
-	putHeader(last, size, 0)
+	putHeader(last, f.size, 0)
 	_, err = w.Write(sum.Sum(last))
 	return err
 }
@@ -117,7 +121,7 @@ type receiver struct {
 	// moved counts the bytes read.
 	moved int64
 
-	sum    hash.Hash
+	sum    hash.Hash32
 	begun  int64 // writeback has been started up to this offset
 	failed atomic.Bool
 }

@@ -18,7 +18,7 @@ func oneChunk(tb testing.TB, data []byte) (*ChunkedFile, Chunk) {
 	tb.Helper()
 	f, err := os.Create(filepath.Join(tb.TempDir(), pagesFile))
 	check(tb, err)
-	file := &ChunkedFile{f, int64(len(data))}
+	file := &ChunkedFile{f: f, size: int64(len(data))}
 	tb.Cleanup(file.Close)
 	_, err = f.Write(data)
 	check(tb, err)

@@ -40,6 +40,7 @@ type Import struct {
 	head  *Head // nil until Begin, unless an earlier import left one
 	at    *part // the next file
 	done  bool
+	sums  Checksums // of the complete files that were read
 
 	// Each complete file is synced once, in the background.
 	flushing sync.WaitGroup
@@ -71,7 +72,7 @@ func (s *Store) Import(id string) (*Import, error) {
 	if !s.claim(id) {
 		return nil, errdefs.Conflictf("checkpoint %s exists", id)
 	}
-	im := &Import{store: s, id: id, flushed: map[string]bool{}}
+	im := &Import{store: s, id: id, sums: Checksums{}, flushed: map[string]bool{}}
 	if err := im.open(); err != nil {
 		s.free(id)
 		return nil, fmt.Errorf("get checkpoint %s: %w", id, classifyError(err))
@@ -159,10 +160,17 @@ func (im *Import) Next(ctx context.Context) (pos Position, more bool, err error)
 		return im.at.pos, true, nil
 	}
 	for _, name := range im.head.Manifest.Names() {
-		if im.has(name) {
+		complete := im.has(name)
+		if complete {
+			complete, err = im.keepIfIntact(ctx, name)
+		}
+		if complete {
 			continue
 		}
-		if im.at, err = im.openPart(ctx, name); err != nil {
+		if err == nil {
+			im.at, err = im.openPart(ctx, name)
+		}
+		if err != nil {
 			return Position{}, false, fmt.Errorf("get %s of checkpoint %s: %w", name, im.id, classifyError(err))
 		}
 		return im.at.pos, true, nil
@@ -219,6 +227,9 @@ func (im *Import) Receive(ctx context.Context, r io.Reader) (moved int64, err er
 	im.at = nil
 	err = p.receive(ctx, r)
 	if err == nil {
+		err = im.accept(p.pos.File, p.sum.Sum32())
+	}
+	if err == nil {
 		im.flush(p)
 		return p.moved, im.failed()
 	}
@@ -263,7 +274,7 @@ func (im *Import) Dir() (string, error) {
 // import is discarded.
 func (im *Import) Commit(change func(*Manifest)) (Manifest, error) {
 	im.flushing.Wait()
-	st := &Staging{store: im.store, id: im.id, prefix: partialPrefix}
+	st := &Staging{store: im.store, id: im.id, prefix: partialPrefix, sums: im.sums}
 	err := im.failed()
 	if err == nil {
 		err = im.finalize()
@@ -303,7 +314,7 @@ func (im *Import) finalize() error {
 // Reset discards everything that was received.
 func (im *Import) Reset() error {
 	im.closePart()
-	im.head, im.flushed, im.flushErr = nil, map[string]bool{}, nil
+	im.head, im.sums, im.flushed, im.flushErr = nil, Checksums{}, map[string]bool{}, nil
 	if err := os.RemoveAll(im.path()); err != nil {
 		return fmt.Errorf("delete partial checkpoint %s: %w", im.id, err)
 	}
@@ -339,13 +350,16 @@ func (im *Import) Discard() error {
 	return (&Staging{store: im.store, id: im.id, prefix: partialPrefix}).Discard()
 }
 
-// Sweep deletes partial checkpoints that have not been written to for an hour.
+// Sweep deletes partial checkpoints that have not been written to for an hour, and obsolete damaged ones.
 func (s *Store) Sweep(ctx context.Context) error {
 	list, err := os.ReadDir(s.dir)
 	if err != nil {
 		return fmt.Errorf("sweep checkpoints: %w", err)
 	}
 	for _, e := range list {
+		if err := s.sweepQuarantine(e.Name()); err != nil {
+			return fmt.Errorf("sweep checkpoints: %w", err)
+		}
 		id, partial := strings.CutPrefix(e.Name(), partialPrefix)
 		if !partial || time.Since(lastModified(filepath.Join(s.dir, e.Name()))) < partialAge || !s.claim(id) {
 			continue

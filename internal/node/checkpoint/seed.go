@@ -103,7 +103,7 @@ func (p *part) assemble(ctx context.Context, index []Chunk, from seed, fetch fun
 // skipReceived truncates the file after its leading correct chunks, and returns the rest of the index.
 func (p *part) skipReceived(ctx context.Context, index []Chunk) ([]Chunk, error) {
 	end, correct := int64(0), true
-	err := scanChunks(ctx, p.f, p.pos.Offset, func(c Chunk) error {
+	err := scanChunks(ctx, p.f, p.pos.Offset, io.Discard, func(c Chunk) error {
 		if correct = correct && len(index) > 0 && c == index[0]; correct {
 			index, end = index[1:], c.Off+c.Bytes
 		}

@@ -41,6 +41,8 @@ type Store struct {
 
 	dir string
 	log *slog.Logger
+	// scheduled wakes Scrub, and damaged wakes AwaitDamage. Both have capacity 1.
+	scheduled, damaged chan struct{}
 
 	mu      sync.Mutex
 	entries map[string]*entry
@@ -53,6 +55,17 @@ type entry struct {
 	manifest      Manifest
 	holds         int
 	pendingDelete bool // hidden from lookups; the last Release deletes it
+
+	sums Checksums
+	// checkAt is when Scrub reads the files without a checksum or, with checkAll, all files.
+	checkAt  time.Time
+	checkAll bool
+	// damage is the first failed verification. reported means that AwaitDamage has returned it.
+	damage                error
+	reported, quarantined bool
+
+	// dirLock is held while the directory gets its checksums or is renamed.
+	dirLock sync.Mutex
 }
 
 // New returns the store in a directory, which it creates if necessary. Recover loads its contents.
@@ -66,7 +79,9 @@ func New(dir string, log *slog.Logger) (*Store, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Store{dir: dir, log: log, entries: map[string]*entry{}, busy: map[string]bool{}}, nil
+	return &Store{
+		dir: dir, log: log, scheduled: make(chan struct{}, 1), damaged: make(chan struct{}, 1), entries: map[string]*entry{}, busy: map[string]bool{},
+	}, nil
 }
 
 // Staging is a checkpoint that is being created.
@@ -76,6 +91,7 @@ type Staging struct {
 	prefix string // of its directory's name; empty means newPrefix
 	origin string
 	bytes  int64
+	sums   Checksums
 	done   bool
 }
 
@@ -121,6 +137,9 @@ func (st *Staging) Dir() string { return filepath.Join(st.path(), stateDir) }
 
 // LinkFrom hard-links the files of a held checkpoint into the staging directory.
 func (st *Staging) LinkFrom(h *Held) error {
+	if err := h.Damage(); err != nil {
+		return err
+	}
 	for name := range h.Manifest.Files {
 		if err := os.Link(filepath.Join(h.Dir, name), filepath.Join(st.Dir(), name)); err != nil {
 			return fmt.Errorf("copy checkpoint %s to %s: %w", h.Manifest.ID, st.id, classifyError(err))
@@ -130,7 +149,7 @@ func (st *Staging) LinkFrom(h *Held) error {
 	if err != nil {
 		return fmt.Errorf("copy checkpoint %s to %s: %w", h.Manifest.ID, st.id, classifyError(err))
 	}
-	st.origin, st.bytes = cmp.Or(h.Manifest.Origin, h.Manifest.ID), h.Manifest.Bytes
+	st.origin, st.bytes, st.sums = cmp.Or(h.Manifest.Origin, h.Manifest.ID), h.Manifest.Bytes, h.Checksums()
 	return nil
 }
 
@@ -164,7 +183,7 @@ func (s *Store) Commit(st *Staging, m Manifest) (Manifest, error) {
 	}
 	st.done = true
 	s.mu.Lock()
-	s.entries[m.ID] = &entry{manifest: m}
+	s.addLocked(&m, st.sums, time.Time{})
 	delete(s.busy, m.ID)
 	s.mu.Unlock()
 	if err := durable.SyncDir(s.dir); err != nil {
@@ -278,6 +297,8 @@ type Held struct {
 	// Dir has the engine's files.
 	Dir     string
 	release func()
+	store   *Store
+	entry   *entry
 }
 
 // Nothing returns a placeholder for no checkpoint. Its Dir is empty.
@@ -296,7 +317,7 @@ func (s *Store) Hold(id string) (*Held, error) {
 	}
 	e.holds++
 	return &Held{
-		Manifest: e.manifest, Dir: filepath.Join(s.path(id), stateDir), release: sync.OnceFunc(func() { s.release(id, e) }),
+		Manifest: e.manifest, Dir: filepath.Join(s.path(id), stateDir), release: sync.OnceFunc(func() { s.release(id, e) }), store: s, entry: e,
 	}, nil
 }
 
@@ -312,7 +333,7 @@ func (s *Store) release(id string, e *entry) {
 	if !last {
 		return
 	}
-	if err := s.deleteDir(id); err != nil {
+	if err := s.deleteDir(id, e); err != nil {
 		s.log.Warn("checkpoint not deleted", slog.String("checkpoint_id", id), slog.Any("err", err))
 	}
 }
@@ -337,7 +358,7 @@ func (s *Store) Remove(id string) error {
 	}
 	s.mu.Unlock()
 	if !held {
-		return s.deleteDir(id)
+		return s.deleteDir(id, e)
 	}
 	err := durable.Create(filepath.Join(s.path(id), removeMark), nil, fileMode)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -355,12 +376,20 @@ func (s *Store) Remove(id string) error {
 // deleteDir renames a checkpoint out of the store and then deletes it.
 //
 // Preconditions: the caller has marked the ID as busy. deleteDir frees it.
-func (s *Store) deleteDir(id string) error {
+func (s *Store) deleteDir(id string, e *entry) error {
 	s.mu.Lock()
+	quarantined := e.quarantined
 	s.removed++
 	old := filepath.Join(s.dir, oldPrefix+id+"."+strconv.Itoa(s.removed))
 	s.mu.Unlock()
-	err := os.Rename(s.path(id), old)
+	e.dirLock.Lock()
+	var err error
+	if quarantined {
+		err = s.moveToQuarantine(id)
+	} else {
+		err = os.Rename(s.path(id), old)
+	}
+	e.dirLock.Unlock()
 	s.free(id)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove checkpoint %s: %w", id, err)
@@ -393,8 +422,9 @@ func (s *Store) recoverOne(ctx context.Context, name string) error {
 	path := filepath.Join(s.dir, name)
 	m, err := s.read(name)
 	if err == nil {
+		sums, verifiedAt := readChecksums(path)
 		s.mu.Lock()
-		s.entries[name] = &entry{manifest: m}
+		s.addLocked(&m, sums, verifiedAt)
 		s.mu.Unlock()
 		return nil
 	}

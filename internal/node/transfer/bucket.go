@@ -209,7 +209,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 	if err != nil {
 		return moved, err
 	}
-	return moved, b.putDocument(ctx, id, bucketSave(id, bucketHead), &checkpoint.Head{Manifest: held.Manifest, Parcel: settings})
+	return moved, b.putDocument(ctx, id, bucketSave(id, bucketHead), &checkpoint.Head{Manifest: held.Manifest, Parcel: settings, Checksums: held.Checksums()})
 }
 
 func (b *bucketOrigin) putDocument(ctx context.Context, of, name string, v any) error {

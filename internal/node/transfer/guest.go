@@ -76,8 +76,12 @@ func (t *Transfers) Guest(ctx context.Context, box *checkpoint.Manifest, generat
 		s.delta = t.cfg.Checkpoints.NewDeltaReader(ctx, box, need)
 	}
 	for _, name := range info.Shared {
-		if h := t.cfg.Checkpoints.HoldShared(name); h != nil {
-			s.held, s.Shared[name] = append(s.held, h), filepath.Join(h.Dir, name)
+		h := t.cfg.Checkpoints.HoldShared(name)
+		if h == nil {
+			continue
+		}
+		if s.held = append(s.held, h); h.Verify(ctx, name) == nil { // otherwise the stream has that memory
+			s.Shared[name] = filepath.Join(h.Dir, name)
 			query.Add("has", name)
 		}
 	}

@@ -208,11 +208,14 @@ func (t *Transfers) sendCheckpoint(w http.ResponseWriter, r *http.Request, from 
 		return err
 	}
 	defer held.Release()
+	if err := held.Damage(); err != nil {
+		return err
+	}
 	settings, err := t.cfg.Settings(id)
 	if err != nil {
 		return err
 	}
-	if err := writeHead(w, &checkpoint.Head{Manifest: held.Manifest, Parcel: settings}); err != nil {
+	if err := writeHead(w, &checkpoint.Head{Manifest: held.Manifest, Parcel: settings, Checksums: held.Checksums()}); err != nil {
 		return err
 	}
 	return held.SendFrom(r.Context(), w, first, from)

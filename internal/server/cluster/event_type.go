@@ -44,6 +44,7 @@ func sandboxEvents() []EventType {
 		{"forgotten", "move step: the source node deleted its copy"},
 		{"replicated", "the paused sandbox's checkpoint was replicated to another node or the bucket"},
 		{"recovered", "the sandbox was recovered from a replica after its node was lost"},
+		{"checkpoint_damaged", "the sandbox's checkpoint does not match its checksums; the message names the file"},
 		{"kill_wanted", "the sandbox will be killed when its node reconnects"},
 	}
 }

@@ -1,0 +1,120 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+)
+
+// repairInterval is the time between the steps for a damaged checkpoint.
+const repairInterval = 2 * time.Second
+
+// scrubber finds damaged checkpoints.
+type scrubber interface {
+	Verify(ctx context.Context, id string) error
+	Scrub(ctx context.Context)
+	Suspect(id string)
+	AwaitDamage(ctx context.Context) (checkpoint.Damage, bool)
+	Quarantine(id string) error
+}
+
+// watchDamage reports damaged checkpoints and has them replaced, until ctx is done.
+func (a *Agent) watchDamage(ctx context.Context) {
+	for {
+		d, ok := a.saves.AwaitDamage(ctx)
+		if !ok {
+			return
+		}
+		a.metrics.damaged.Inc()
+		a.log.ErrorContext(ctx, "checkpoint damaged", slog.String("checkpoint_id", d.Manifest.ID), slog.Any("err", d.Err))
+		a.tasks.run(func(ctx context.Context) {
+			r := repair{Damage: d}
+			for {
+				done, err := a.stepRepair(ctx, &r)
+				if err != nil && ctx.Err() == nil {
+					a.log.WarnContext(ctx, "damaged checkpoint not withdrawn, retrying", slog.String("checkpoint_id", d.Manifest.ID), slog.Any("err", err))
+				}
+				if done && err == nil || !retry.Wait(ctx, repairInterval) {
+					return
+				}
+			}
+		})
+	}
+}
+
+// repair is the state of one damaged checkpoint.
+type repair struct {
+	checkpoint.Damage
+
+	recorded bool
+	// guarded is the generation at which the previous step found the sandbox guarded.
+	guarded int64
+}
+
+// stepRepair withdraws a damaged checkpoint, so that the server uses another copy. The only copy of a paused sandbox stays, because its
+// user may prefer damaged data to none.
+func (a *Agent) stepRepair(ctx context.Context, rp *repair) (done bool, err error) {
+	id := rp.Manifest.ID
+	in, ok := a.get(rp.Manifest.SandboxID)
+	if !ok || !rp.Manifest.Pause {
+		return true, a.withdraw(id)
+	}
+	if err := in.lock(ctx); err != nil {
+		return false, err
+	}
+	defer a.release(in)
+	r := in.record()
+	switch {
+	case r.State.Ended() || !a.has(in):
+		return true, a.withdraw(id)
+	case r.State != types.StatePaused && r.State != types.StateRunning:
+		return false, nil
+	case !rp.recorded:
+		err := a.recordDamage(ctx, in, rp.Err.Error())
+		rp.recorded = err == nil
+		return false, err
+	case r.Checkpoint != id:
+		return true, a.withdraw(id)
+	case !r.Guarded || in.guardedGeneration.Load() != r.Generation || r.Last.Sequence > a.acked.Load():
+		return false, nil
+	case rp.guarded != r.Generation: // the server records a replica only after it has guarded the sandbox
+		rp.guarded = r.Generation
+		return false, nil
+	}
+	// The server recovers a sandbox from its replica if a full report omits it. It would not recover one that is reported as lost.
+	if err := a.guests.free(ctx, in); err != nil {
+		return false, err
+	}
+	if err := a.saves.Quarantine(id); err != nil {
+		return false, err
+	}
+	if err := a.guests.clear(ctx, in); err != nil {
+		return false, err
+	}
+	return true, a.withdraw(id)
+}
+
+// withdraw quarantines a checkpoint, and registers the node again without it.
+func (a *Agent) withdraw(id string) error {
+	if err := a.saves.Quarantine(id); err != nil {
+		return err
+	}
+	a.pools.markStale(func(k poolKey, _ types.TemplateID) bool { return k.Checkpoint == id })
+	a.withdrawals.Add(1)
+	a.wakeReporters()
+	return nil
+}
+
+// recordDamage adds an event and a log line to a sandbox.
+//
+// Preconditions: the caller holds in.op.
+func (a *Agent) recordDamage(ctx context.Context, in *instance, text string) error {
+	r, at := in.record(), now()
+	r.Append(journal.Line{Time: at, Level: "error", Message: text})
+	return a.put(ctx, in, r, journal.Change{Type: "checkpoint_damaged", Time: at, Message: text, Sandbox: r.Sandbox})
+}
