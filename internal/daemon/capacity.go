@@ -51,10 +51,12 @@ type diskMonitor struct {
 	// full is true if the last call of pressure found too little space.
 	full atomic.Bool
 
-	// growing serializes the growth of the storage image, and guards stuck.
+	// growing serializes the growth of the storage image, and guards stuck and idle.
 	growing sync.Mutex
 	// stuck is true if the last growth failed.
 	stuck bool
+	// idle is true if the image had a surplus at the last maintain, and no writer has requested space since.
+	idle bool
 }
 
 // pressure returns why the node accepts no new sandboxes, or "". Because disk is overcommitted, guests can write more than was free
@@ -97,11 +99,14 @@ func (m *diskMonitor) growable() int64 { return loopfs.Growable(storageSettings(
 
 // grow makes bytes available in dir, if dir is in a storage image that can grow. The caller detects a lack of space.
 func (m *diskMonitor) grow(dir string, bytes int64) {
-	if m.growable() == 0 || !sameDisk(dir, filepath.Join(m.cfg.DataDir, "node")) {
+	if !sameDisk(dir, filepath.Join(m.cfg.DataDir, "node")) {
 		return
 	}
 	m.growing.Lock()
 	defer m.growing.Unlock()
+	if m.idle = m.idle && bytes <= 2*maxFloorInside; m.growable() == 0 {
+		return
+	}
 	ctx := context.Background() // other writers need the space too
 	disk, err := loopfs.Of(storageSettings(m.cfg), m.log)
 	if err == nil {
@@ -113,10 +118,24 @@ func (m *diskMonitor) grow(dir string, bytes int64) {
 	m.stuck = err != nil
 }
 
+// maintain fills the holes that fstrim has punched into the storage image, and returns a lasting surplus to the host.
+func (m *diskMonitor) maintain(ctx context.Context) {
+	m.growing.Lock()
+	defer m.growing.Unlock()
+	_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space
+	disk, err := loopfs.Of(storageSettings(m.cfg), m.log)
+	if err == nil && m.idle {
+		err = disk.Shrink(ctx)
+	}
+	if m.idle = err == nil && disk.Surplus() > 0; err != nil {
+		m.log.WarnContext(ctx, "cannot shrink the storage image", slog.Any("err", err))
+	}
+}
+
 // capacityInterval is how often the node compares free disk space with its capacity.
 const capacityInterval = 10 * time.Second
 
-// run raises the node's disk capacity when space is freed, and grows and allocates the storage image, until ctx is done.
+// run raises the node's disk capacity when space is freed, and resizes the storage image, until ctx is done.
 func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	tick := time.NewTicker(capacityInterval)
 	defer tick.Stop()
@@ -128,11 +147,11 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 		case <-ctx.Done():
 			return nil
 		case <-growth.C:
-			m.grow(filepath.Join(m.cfg.DataDir, "node"), 0)
+			m.keepAhead()
 			continue
 		case <-tick.C:
 		}
-		_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space
+		m.maintain(ctx)
 		datadir.RefillSpare(m.cfg.DataDir)
 		now, _, err := capacityOf(m.cfg)
 		if err == nil && now.DiskBytes > jr.Totals().Capacity.DiskBytes {

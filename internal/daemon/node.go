@@ -32,6 +32,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/egress"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
 	"github.com/cloister-dev/cloister/internal/node/s3"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
@@ -95,6 +96,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressFilter: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
+	d.watchLevels(&cfg, memory, parts.engine.AvailableMemory)
 	cfg.Problems, cfg.Resolvers = parts.host.last, parts.network.Resolvers
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
@@ -287,6 +289,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
 		ReportInterval: d.cfg.NodeHeartbeat, ReportDelay: 5 * time.Millisecond, IdleCPUPercent: d.cfg.IdleCPU,
 		DiskPressure: d.disk.pressure, VolumeFreeBytes: d.disk.freeForVolumes, GrowDisk: d.disk.grow, GrowableBytes: d.disk.growable,
+		ReturnedBytes: func() int64 { return loopfs.Returned(d.cfg.DataDir) },
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	_ "embed"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -51,6 +52,8 @@ type failure struct {
 	title   string // of the HTML page; defaults to the status text
 	// location turns the response into a redirect.
 	location string
+	// inStream answers a Connect stream with an end-of-stream error, because its clients ignore the body of an error status.
+	inStream bool
 	err      error // for the log
 }
 
@@ -153,7 +156,12 @@ func notServing(t target, r types.Route) *failure {
 	f := &failure{status: http.StatusBadGateway, cause: causeNotRunning, id: t.id, port: t.port, title: "Sandbox Not Running"}
 	switch r.State {
 	case types.StateRunning:
-		return nil
+		if !types.IsFrozen(r.State, r.Reason) {
+			return nil
+		}
+		f.status, f.cause, f.title = http.StatusServiceUnavailable, causeExhausted, "Sandbox Frozen"
+		f.inStream = true
+		f.message = "The sandbox is " + r.Reason + ". It continues when the node has enough."
 	case types.StateCreating, types.StatePausing, types.StateResuming, types.StateMigrating:
 		f.status, f.cause, f.title = http.StatusConflict, causeTransitioning, "Sandbox In Transition"
 		f.message = "The sandbox is still transitioning. Try again in a moment."
@@ -210,6 +218,11 @@ func (f *failure) write(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
+	if kind := r.Header.Get("Content-Type"); f.inStream && (kind == "application/connect+json" || kind == "application/connect+proto") {
+		h.Set("Content-Type", kind)
+		_, _ = w.Write(endOfStream(f.message)) // a disconnected client needs no response
+		return
+	}
 	if f.location != "" {
 		h.Set("Location", f.location)
 	}
@@ -223,6 +236,13 @@ func (f *failure) write(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(f.status)
 	_, _ = w.Write(body) //nolint:gosec // escaped by the template or by JSON; a disconnected client needs no response
+}
+
+// endOfStream returns the last message of a failed Connect stream. See https://connectrpc.com/docs/protocol#error-end-stream.
+func endOfStream(message string) []byte {
+	const endFlag = 2
+	raw, _ := json.Marshal(map[string]map[string]string{"error": {"code": "failed_precondition", "message": message}}) // strings never fail
+	return append(binary.BigEndian.AppendUint32([]byte{endFlag}, uint32(len(raw))), raw...)                            //nolint:gosec // a short text
 }
 
 func orAny(headers string) string {

@@ -307,5 +307,5 @@ func (f *forwarder) hasEnded(ctx context.Context, dest destination) bool {
 	if err != nil {
 		return errors.Is(err, errdefs.ErrNotFound)
 	}
-	return notServing(dest.target, route) != nil
+	return route.State != types.StateRunning
 }

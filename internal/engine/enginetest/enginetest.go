@@ -73,6 +73,7 @@ func Run(t *testing.T, factory func(t *testing.T) Host) {
 		{"SaveFiles", testSaveFiles},
 		{"SaveLayer", with("save_layer", testSaveLayer)},
 		{"Hold", testHold},
+		{"Freeze", testFreeze},
 		{"Stream", testStream},
 		{"StreamBreaksOff", testStreamInterrupted},
 		{"SaveRefuses", testSaveRefuses},

@@ -36,6 +36,9 @@ func (ps *pools) admit(ctx context.Context, r *journal.Record) (*instance, error
 	if why := ps.cfg.DiskPressure(); why != "" {
 		return nil, errdefs.Exhaustedf("node %s is not accepting new sandboxes: %s", ps.cfg.Name, why)
 	}
+	if err := ps.checkMemory(); err != nil {
+		return nil, err
+	}
 	var in *instance
 	try := func() error {
 		got, earlier, err := ps.journal.Admit(ctx, *r)

@@ -131,6 +131,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { a.guests.sweepSentries(ctx); return nil })
 	g.Go(func() error { a.saves.Scrub(ctx); return nil })
 	g.Go(func() error { a.watchDamage(ctx); return nil })
+	g.Go(func() error { a.watchShortage(ctx); return nil })
 	g.Go(func() error { a.RunVolumes(ctx); return nil })
 	g.Go(func() error { return a.watchVolumes(ctx) })
 	err := g.Wait()

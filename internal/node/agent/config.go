@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -86,6 +87,8 @@ type Config struct {
 	MemoryPressure func() bool
 	// DiskPressure returns why the node rejects new sandboxes for lack of disk space, or "" if it has enough. Default: always "".
 	DiskPressure func() string
+	// Levels returns how much disk space and memory is free. Below a floor, the node stops the sandboxes that take more. It may be nil.
+	Levels func() (disk, memory pressure.Level)
 	// Problems returns the known problems of the host, without blocking. It may be nil.
 	Problems func() []*agentv1.HostProblem
 	// UsedDisk returns the used fraction of the node's disk. Default: that of ScratchDir, with GrowableBytes as free space.
@@ -108,6 +111,8 @@ type Config struct {
 	GrowDisk func(dir string, bytes int64)
 	// GrowableBytes returns by how much the file system of ScratchDir can still grow. Default: 0.
 	GrowableBytes func() int64
+	// ReturnedBytes returns how much of that file system is no longer backed by a disk, and is reported as used. Default: 0.
+	ReturnedBytes func() int64
 	// MaxBuilds limits concurrent builds. Further builds are queued. Default: the number of CPUs.
 	MaxBuilds int
 
@@ -179,9 +184,12 @@ func withDefaults(c Config) Config {
 	if c.GrowableBytes == nil {
 		c.GrowableBytes = func() int64 { return 0 }
 	}
+	if c.ReturnedBytes == nil {
+		c.ReturnedBytes = func() int64 { return 0 }
+	}
 	if c.Machine == (types.Resources{}) {
 		c.Machine = hostResources(c.ScratchDir)
-		c.Machine.DiskBytes += c.GrowableBytes()
+		c.Machine.DiskBytes += c.GrowableBytes() - c.ReturnedBytes()
 	}
 	orDefault(&c.GuestVersion, "0.6.13")
 	orDefault(&c.GuestPort, 49983)

@@ -108,17 +108,17 @@ func (c *Config) usedDisk() float64 {
 	if c.UsedDisk != nil {
 		return c.UsedDisk()
 	}
-	return diskShare(c.ScratchDir, c.GrowableBytes())
+	return diskShare(c.ScratchDir, c.GrowableBytes(), c.ReturnedBytes())
 }
 
 // diskShare returns the used fraction of a file system as df computes it, without the blocks reserved for root.
-// The bytes by which it can grow count as free.
-func diskShare(dir string, growable int64) float64 {
+// The bytes by which it can grow count as free, and those that it has returned do not count.
+func diskShare(dir string, growable, returned int64) float64 {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil || st.Blocks == 0 {
 		return 0
 	}
-	used := float64(st.Blocks - st.Bfree)
+	used := float64(st.Blocks-st.Bfree) - float64(returned/st.Bsize)
 	return used / max(1, used+float64(st.Bavail)+float64(growable/st.Bsize))
 }
 

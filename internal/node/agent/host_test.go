@@ -47,7 +47,7 @@ func TestMeter(t *testing.T) {
 	if m.last.cpu > 1 {
 		t.Errorf("CPU usage exceeds 1: %v", m.last.cpu)
 	}
-	m = meter{disk: (&Config{ScratchDir: t.TempDir(), GrowableBytes: func() int64 { return 0 }}).usedDisk}
+	m = meter{disk: (&Config{ScratchDir: t.TempDir(), GrowableBytes: func() int64 { return 0 }, ReturnedBytes: func() int64 { return 0 }}).usedDisk}
 	if u := m.now(); u.memory <= 0 || u.memory >= 1 || u.disk <= 0 || u.disk > 1 {
 		t.Errorf("on this host: %+v", u)
 	}
@@ -89,7 +89,7 @@ func TestDiskShareMatchesDf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := diskShare(dir, 0) * 100
+	got := diskShare(dir, 0, 0) * 100
 	_, figure, _ := strings.Cut(string(out), "\n")
 	if want, err := strconv.ParseFloat(strings.Trim(figure, " %\n"), 64); err != nil || math.Abs(got-want) > 5 {
 		t.Errorf("%.1f %% in use, and df reports %q", got, out)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -23,6 +24,8 @@ type registry struct {
 	clock   *clock
 	tasks   *taskGroup
 	wake    chan struct{} // capacity 1; wakes the reconcile loop
+	// lowMemory is set while the node is short of memory.
+	lowMemory atomic.Bool
 	// listeners have capacity 1 and are signaled when there is something to report.
 	listeners []chan struct{}
 

@@ -265,6 +265,11 @@ func (a *reporter) fullReport(ctx context.Context) ([]*nodev1.Change, error) {
 		all = append(all, changes...)
 	}
 	slices.SortStableFunc(all, func(x, y journal.Change) int { return cmp.Compare(x.Sequence, y.Sequence) })
+	for i := 1; i < len(all); i++ {
+		if all[i-1].Sequence == all[i].Sequence { // the one from the record stays, and lacks the message
+			all[i-1].Message = all[i].Message
+		}
+	}
 	all = slices.CompactFunc(all, func(x, y journal.Change) bool { return x.Sequence == y.Sequence })
 	out := make([]*nodev1.Change, 0, len(all))
 	for i := range all {

@@ -165,6 +165,9 @@ func (sv *saver) cleanUpGuest(ctx context.Context, in *instance) error {
 
 // readmit allocates resources for a paused sandbox and marks it as resuming. It evicts warm sandboxes if necessary.
 func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) error {
+	if err := sv.checkMemory(); err != nil && r.AwaitsMemory() {
+		return err
+	}
 	r.Generation++
 	r.Deadline = now().Add(in.saveTimeout(sv.cfg.CreateTimeout))
 	return sv.pools.withCapacity(ctx, r.Resources, func() error {

@@ -260,24 +260,39 @@ func (s Disk) open(ctx context.Context) error {
 	if err := s.enlarge(); err != nil {
 		return err
 	}
-	if err := Reserve(filepath.Dir(s.image)); err != nil {
-		s.log.WarnContext(ctx, "storage image is sparse, so a full host disk can lose writes", slog.Any("err", err))
-	}
 	mounted, err := s.mounted()
 	if err != nil {
 		return err
 	}
 	if mounted {
+		s.reserve(ctx)
 		return s.grow(ctx)
 	}
 	if err := s.mount(ctx); err != nil {
 		return err
 	}
+	s.reserve(ctx)
 	if err := s.grow(ctx); err != nil {
 		return errors.Join(err, s.close(context.WithoutCancel(ctx)))
 	}
 	s.log.InfoContext(ctx, "storage image mounted", slog.String("path", s.image))
 	return nil
+}
+
+// reserve restores the holes of the mounted image to those below its balloon. An image of a fixed size has no balloon.
+func (s Disk) reserve(ctx context.Context) {
+	dir := filepath.Dir(s.image)
+	var err error
+	switch returned := Returned(dir); {
+	case returned == 0:
+	case s.size != 0:
+		err = s.deflate(returned)
+	default:
+		err = s.inflate(0) // completes an interrupted Shrink
+	}
+	if err = errors.Join(err, Reserve(dir)); err != nil {
+		s.log.WarnContext(ctx, "storage image is sparse, so a full host disk can lose writes", slog.Any("err", err))
+	}
 }
 
 // enlarge extends the file to the configured size. It returns ErrInvalid if the file is larger.

@@ -29,10 +29,16 @@ const (
 // Grow enlarges the mounted image until need bytes and the headroom are free in it, as far as the host's disk allows. It allocates the
 // new space before XFS can use it, so a full host disk loses no write.
 //
-// Preconditions: Growable is positive, and no other Grow is in progress.
+// Preconditions: Growable is positive, and no Shrink, Reserve or other Grow is in progress.
 func (s Disk) Grow(ctx context.Context, need int64) error {
 	more, err := s.shortfall(need)
 	if err != nil || more == 0 {
+		return err
+	}
+	if err := s.deflate(more); err != nil {
+		return fmt.Errorf("grow %s: %w", s.image, err)
+	}
+	if more, err = s.shortfall(need); err != nil || more == 0 {
 		return err
 	}
 	if err := s.fillFile(ctx); err != nil { // completes an interrupted growth, so that failures do not add up
@@ -75,7 +81,7 @@ func growth(inside, outside, need int64) int64 {
 // Growable returns the bytes by which a data directory's image can still grow. It is 0 without an image, for one of a fixed size, and for
 // one with holes.
 func Growable(cfg Settings) int64 {
-	if size, holes := measure(filepath.Join(cfg.DataDir, imageFile)); cfg.Size != 0 || size == 0 || holes > 0 {
+	if cfg.Size != 0 || !HasImage(cfg.DataDir) || exposed(cfg.DataDir) > 0 {
 		return 0
 	}
 	free, _ := FreeBytes(cfg.DataDir) // 0 after an error
@@ -109,7 +115,7 @@ func FreeForNode(cfg Settings) (int64, error) {
 	case err != nil:
 		return 0, err
 	}
-	if _, holes := measure(filepath.Join(cfg.DataDir, imageFile)); holes > 0 {
+	if exposed(cfg.DataDir) > 0 {
 		return min(in, below), nil
 	}
 	return in + Growable(cfg), nil // an allocated image, a plain directory, or a disk that the administrator mounted there

@@ -31,6 +31,8 @@ func sandboxEvents() []EventType {
 		{"metadata_set", "the sandbox's metadata was changed"},
 		{"tokens_rotated", "the sandbox's access and traffic tokens were rotated"},
 		{"out_of_memory", "the kernel killed a process in the sandbox for lack of memory"},
+		{"frozen", "the sandbox was frozen because it was exhausting its node's disk space or memory"},
+		{"thawed", "a frozen sandbox continues"},
 		{"paused", "the sandbox was paused"},
 		{"resumed", "the sandbox was resumed"},
 		{"snapshotted", "a snapshot of the sandbox was taken"},

@@ -170,6 +170,11 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	for _, id := range ns.networks.MayWake(node, req.GetWake()) {
 		ns.sandboxes.StartWake(ctx, id)
 	}
+	for _, id := range req.GetWake() {
+		if box, ok := ns.cluster.Index.Get(types.SandboxID(id)); ok && box.NodeID == node && box.AwaitsMemory() {
+			ns.sandboxes.StartWake(ctx, box.ID)
+		}
+	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
 		CheckpointFormat: ns.format.current(),

@@ -29,7 +29,7 @@ func (c *Manager) StartWake(ctx context.Context, id types.SandboxID) {
 	_, _, _ = c.wakes.Do(detached, id, func(ctx context.Context) (types.Route, error) {
 		route, err := c.wake(ctx, id)
 		if err != nil {
-			c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox not resumed for its network", slog.String("sandbox_id", string(id)), cluster.ErrAttr(err))
+			c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox not resumed for its node", slog.String("sandbox_id", string(id)), cluster.ErrAttr(err))
 		}
 		return route, err
 	})
@@ -67,7 +67,7 @@ func (c *Manager) tryWake(ctx context.Context, box types.Sandbox) (route types.R
 		_, err := c.routing.Await(ctx, box.ID, box.Route())
 		return types.Route{}, err != nil, err
 	}
-	if !box.Route().AutoResume {
+	if !box.Route().AutoResume && !box.AwaitsMemory() {
 		return types.Route{}, true, errdefs.Conflictf("sandbox %s is %s and cannot be resumed by a request: connect to it to resume it", box.ID, box.State)
 	}
 	h, err := c.cluster.Resolve(ctx, box.ID)

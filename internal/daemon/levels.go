@@ -1,0 +1,46 @@
+package daemon
+
+import (
+	"path/filepath"
+
+	"github.com/cloister-dev/cloister/internal/node/agent"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
+	"github.com/cloister-dev/cloister/internal/node/warmpool"
+)
+
+// maxFloorInside limits the part of reserved-disk that must be free inside a storage image, in bytes. The rest may be on the host's disk.
+const maxFloorInside = 2 << 30
+
+// watchLevels has the agent watch the node's free disk space and memory. budget is the memory that guests may use, in bytes.
+func (d *daemon) watchLevels(cfg *agent.Config, budget int64, available func() int64) {
+	memory := func() pressure.Level { return pressure.Level{Free: available(), Floor: pressure.MemoryFloor(budget)} }
+	cfg.Levels = func() (pressure.Level, pressure.Level) { return d.disk.level(), memory() }
+	cfg.MemoryPressure = func() bool { return !memory().Recovered() || warmpool.MemoryPressure() }
+}
+
+func (m *diskMonitor) floorInside() int64 { return min(int64(m.cfg.ReservedDisk), maxFloorInside) }
+
+// level returns the node's free disk space. A guest can write faster than a storage image grows, so the space inside counts too.
+func (m *diskMonitor) level() pressure.Level {
+	free, err := loopfs.FreeForNode(storageSettings(m.cfg))
+	if err != nil {
+		return pressure.Level{}
+	}
+	l := pressure.Level{Free: free, Floor: int64(m.cfg.ReservedDisk)}
+	if inside, err := loopfs.FreeBytes(filepath.Join(m.cfg.DataDir, "node")); err == nil && inside < free {
+		if in := (pressure.Level{Free: inside, Floor: m.floorInside()}); in.Free-in.Floor < l.Free-l.Floor {
+			return in
+		}
+	}
+	return l
+}
+
+// keepAhead grows a storage image ahead of the guests' writes. On a nearly full host, it keeps the free space inside above the floor.
+func (m *diskMonitor) keepAhead() {
+	dir, need := filepath.Join(m.cfg.DataDir, "node"), int64(0)
+	if inside, err := loopfs.FreeBytes(dir); err == nil && inside < 2*m.floorInside() {
+		need = 2 * m.floorInside()
+	}
+	m.grow(dir, need)
+}

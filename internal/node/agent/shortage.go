@@ -1,0 +1,307 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
+)
+
+// When the node is short of disk space or memory, it freezes the sandboxes that package pressure names, and thaws them afterwards. A frozen
+// sandbox stays in the running state, and its Reason marks it. Freezing frees no memory, so the node also pauses its largest sandbox.
+const (
+	reasonLowDisk = "its node is low on disk space"
+	// reliefInterval is how often the node checks whether sandboxes can continue.
+	reliefInterval = time.Second
+	// pauseDelay is how long a sandbox is frozen for memory before the node pauses one. Evicting warm sandboxes may free enough.
+	pauseDelay = 2 * time.Second
+	// pauseRetry is the delay before the node tries again to pause the same sandbox.
+	pauseRetry = time.Minute
+	// wakeInterval is the minimum time between two requests to resume a sandbox, so that its memory counts for the next.
+	wakeInterval = 10 * time.Second
+)
+
+// shortage is the state of watchShortage. Only its goroutine uses the fields, except busy.
+type shortage struct {
+	*Agent
+
+	freezer      engine.Freezer
+	disk, memory pressure.Tracker
+	// footprints is the latest sample.
+	footprints map[types.SandboxID]engine.Footprint
+	// busy has the sandboxes with an action in flight.
+	busy sync.Map
+	// pausing is the sandbox that was last paused for memory. pauseTried and wakeTried have the recent attempts.
+	pausing                      types.SandboxID
+	pauseTried, wakeTried        map[types.SandboxID]time.Time
+	relievedAt, starvedAt, woken time.Time
+}
+
+// watchShortage stops the sandboxes that would exhaust the node's disk or memory, until ctx is done.
+func (a *Agent) watchShortage(ctx context.Context) {
+	freezer, ok := a.guests.engine.(engine.Freezer)
+	if !ok || a.cfg.Levels == nil {
+		return
+	}
+	s := &shortage{Agent: a, freezer: freezer, pauseTried: map[types.SandboxID]time.Time{}}
+	for _, in := range a.instances() {
+		if in.record().State == types.StateRunning {
+			s.act(in, s.thawUnrecorded)
+		}
+	}
+	for {
+		disk, memory := a.cfg.Levels()
+		at := time.Now()
+		if s.disk.Due(disk, at) || s.memory.Due(memory, at) {
+			s.stopCauses(ctx, disk, memory, at)
+		}
+		if at.Sub(s.relievedAt) >= reliefInterval {
+			s.relievedAt = at
+			s.relieve(disk, memory, at)
+		}
+		if !retry.Wait(ctx, min(disk.Interval(), memory.Interval())) {
+			return
+		}
+	}
+}
+
+// checkMemory returns ErrExhausted if the node is short of memory. Unlike the journal's limits, this includes the overhead of guests.
+func (rg *registry) checkMemory() error {
+	if !rg.lowMemory.Load() {
+		return nil
+	}
+	return errdefs.Exhaustedf("node %s is low on memory: pause or kill some of its sandboxes", rg.cfg.Name)
+}
+
+// stopCauses samples the guests, and stops those that cause a shortage.
+func (s *shortage) stopCauses(ctx context.Context, disk, memory pressure.Level, at time.Time) {
+	if s.lowMemory.Swap(memory.Short()) != memory.Short() {
+		s.wakeReconciler() // it evicts warm and resident guests
+	}
+	var onDisk, inMemory []pressure.Usage
+	s.footprints = map[types.SandboxID]engine.Footprint{}
+	for _, in := range s.instances() {
+		r := in.record()
+		if r.State != types.StateRunning && r.BuildID == "" {
+			continue
+		}
+		f, err := s.freezer.Footprint(in.id)
+		if err != nil {
+			continue // it has no guest
+		}
+		s.footprints[in.id] = f
+		guest := in.currentIncarnation()
+		onDisk = append(onDisk, pressure.Usage{ID: in.id, Guest: guest, Bytes: f.DiskBytes, Written: f.WrittenBytes})
+		inMemory = append(inMemory, pressure.Usage{ID: in.id, Guest: guest, Bytes: f.MemoryBytes})
+	}
+	for _, u := range s.disk.Observe(disk, onDisk, at) {
+		s.stop(ctx, u, reasonLowDisk)
+	}
+	for _, u := range s.memory.Observe(memory, inMemory, at) {
+		s.stop(ctx, u, types.ReasonLowMemory)
+	}
+}
+
+// stop freezes a sandbox. A build fails instead, because it holds its sandbox's op.
+func (s *shortage) stop(ctx context.Context, u pressure.Usage, why string) {
+	in, ok := s.get(u.ID)
+	if !ok {
+		return
+	}
+	text := fmt.Sprintf("%s, and sandbox %s, which has %d MiB, was taking more", why, in.id, u.Bytes>>20)
+	build := in.record().BuildID
+	if build != "" || in.saving.Load() { // the guest runs during parts of a save
+		in.interrupt(errdefs.Unavailablef("%s", text))
+	}
+	if build != "" {
+		s.log.WarnContext(ctx, "build stopped", slog.String("build_id", build), slog.String("reason", text))
+		return
+	}
+	s.act(in, func(ctx context.Context, in *instance) error {
+		if in.currentIncarnation() != u.Guest {
+			return nil
+		}
+		return s.freeze(ctx, in, types.ReasonFrozen+text)
+	})
+}
+
+// act calls do in the background with the sandbox's op held, if the sandbox is still running then. It does nothing if an earlier action is
+// in flight.
+func (s *shortage) act(in *instance, do func(context.Context, *instance) error) {
+	if _, taken := s.busy.LoadOrStore(in.id, true); taken {
+		return
+	}
+	s.tasks.run(func(ctx context.Context) {
+		defer s.busy.Delete(in.id)
+		if in.lock(ctx) != nil {
+			return
+		}
+		defer s.release(in)
+		if in.record().State != types.StateRunning || !in.alive() {
+			return
+		}
+		if err := do(ctx, in); err != nil && ctx.Err() == nil && !isNotFound(err) {
+			s.log.WarnContext(ctx, "sandbox not frozen, thawed or paused", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+		}
+	})
+}
+
+// freeze stops the guest before it writes the record, which can take seconds on a busy disk.
+//
+// Preconditions: the caller holds in.op.
+func (s *shortage) freeze(ctx context.Context, in *instance, reason string) error {
+	call, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
+	defer cancel()
+	err := s.freezer.Freeze(call, in.id)
+	r := in.record()
+	if isNotFound(err) || isFrozen(&r) {
+		return err
+	}
+	s.log.WarnContext(ctx, "sandbox frozen", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
+	r.Reason = reason // also after an error, which may have left the guest frozen
+	r.Generation++
+	r.Append(journal.Line{Time: now(), Level: "warn", Message: "sandbox " + reason})
+	if perr := s.put(ctx, in, r, journal.Change{Type: "frozen", Time: now(), Sandbox: r.Sandbox}); perr != nil {
+		r.Generation--
+		in.set(&r) // so that it is thawed
+		return perr
+	}
+	return err
+}
+
+// thaw lets a frozen sandbox continue.
+//
+// Preconditions: the caller holds in.op.
+func (s *shortage) thaw(ctx context.Context, in *instance) error {
+	r := in.record()
+	if !isFrozen(&r) {
+		return nil
+	}
+	if err := s.thawGuest(ctx, in); err != nil {
+		return err
+	}
+	const text = "its node has enough disk space and memory again"
+	s.log.InfoContext(ctx, "sandbox thawed", slog.String("sandbox_id", string(in.id)))
+	r.Reason = ""
+	r.Generation++
+	r.Append(journal.Line{Time: now(), Level: "info", Message: "sandbox thawed: " + text})
+	return s.put(ctx, in, r, journal.Change{Type: "thawed", Time: now(), Message: text, Sandbox: r.Sandbox})
+}
+
+// thawUnrecorded thaws a guest that the previous process froze just before it exited.
+func (s *shortage) thawUnrecorded(ctx context.Context, in *instance) error {
+	if r := in.record(); isFrozen(&r) {
+		return nil
+	}
+	return s.thawGuest(ctx, in)
+}
+
+func (s *shortage) thawGuest(ctx context.Context, in *instance) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
+	defer cancel()
+	return s.guests.engine.Thaw(ctx, in.id)
+}
+
+func isFrozen(r *journal.Record) bool { return types.IsFrozen(r.State, r.Reason) }
+
+// stayFrozen freezes the guest of a frozen sandbox again, which a save has thawed. After a failure, watchShortage notices its growth.
+//
+// Preconditions: the caller holds in.op.
+func (gs *guests) stayFrozen(ctx context.Context, in *instance) {
+	freezer, ok := gs.engine.(engine.Freezer)
+	if r := in.record(); !ok || !isFrozen(&r) {
+		return
+	}
+	if err := freezer.Freeze(ctx, in.id); err != nil {
+		gs.log.WarnContext(ctx, "sandbox not frozen after its save", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+	}
+}
+
+// relieve lets sandboxes continue once their shortage is over, and frees memory for those that are frozen.
+func (s *shortage) relieve(disk, memory pressure.Level, at time.Time) {
+	starved := false
+	var waiting []journal.Record
+	for _, in := range s.instances() {
+		r := in.record()
+		forMemory := strings.HasPrefix(r.Reason, types.ReasonFrozen+types.ReasonLowMemory)
+		switch {
+		case r.AwaitsMemory():
+			waiting = append(waiting, r)
+		case !isFrozen(&r):
+		case forMemory && memory.Recovered(), !forMemory && disk.Recovered():
+			s.act(in, s.thaw)
+		case forMemory:
+			starved = true
+		}
+	}
+	if !starved {
+		s.starvedAt = at
+		clear(s.pauseTried)
+		s.wakeOldest(waiting, memory, at)
+	} else if at.Sub(s.starvedAt) >= pauseDelay {
+		s.pauseLargest(disk, at)
+	}
+}
+
+// pauseLargest pauses the sandbox with the most memory whose checkpoint fits on the disk, unless such a pause is in flight.
+func (s *shortage) pauseLargest(disk pressure.Level, at time.Time) {
+	if _, inFlight := s.busy.Load(s.pausing); inFlight {
+		return
+	}
+	var largest *instance
+	var bytes int64
+	for id, f := range s.footprints {
+		in, ok := s.get(id)
+		fits := disk.Free-f.MemoryBytes-f.DiskBytes >= disk.Floor
+		if ok && fits && f.MemoryBytes > bytes && in.record().State == types.StateRunning && at.Sub(s.pauseTried[id]) >= pauseRetry {
+			largest, bytes = in, f.MemoryBytes
+		}
+	}
+	if largest == nil {
+		return
+	}
+	s.pausing, s.pauseTried[largest.id] = largest.id, at
+	reason := fmt.Sprintf("%s, and sandbox %s was its largest, with %d MiB; it resumes when that much is free", types.ReasonLowMemory, largest.id, bytes>>20)
+	s.act(largest, func(ctx context.Context, in *instance) error {
+		if _, memory := s.cfg.Levels(); memory.Recovered() { // the previous pause has just ended
+			return nil
+		}
+		return s.saver.pause(ctx, in, types.CheckpointMemory, reason)
+	})
+}
+
+// wakeOldest has the server resume one sandbox that fits into memory again. The server applies quotas and withdraws the replicas.
+func (s *shortage) wakeOldest(waiting []journal.Record, memory pressure.Level, at time.Time) {
+	if at.Sub(s.woken) < wakeInterval {
+		return
+	}
+	waiting = slices.DeleteFunc(waiting, func(r journal.Record) bool {
+		m, err := s.saves.Get(r.Checkpoint)
+		return err != nil || !memory.Fits(m.MemoryBytes)
+	})
+	if len(waiting) == 0 {
+		return
+	}
+	oldest := slices.MinFunc(waiting, func(x, y journal.Record) int { // one that the server rejects must not block the others
+		return cmp.Or(s.wakeTried[x.ID].Compare(s.wakeTried[y.ID]), x.PausedAt.Compare(y.PausedAt))
+	})
+	tried := map[types.SandboxID]time.Time{}
+	for i := range waiting {
+		tried[waiting[i].ID] = s.wakeTried[waiting[i].ID]
+	}
+	s.woken, s.wakeTried, tried[oldest.ID] = at, tried, at
+	ids := append(s.takeWakes(), string(oldest.ID))
+	s.wakes.Store(&ids)
+	s.wakeReporters()
+}

@@ -1,0 +1,114 @@
+package agent
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/fake"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
+)
+
+// levels is the free disk space and memory of a test's host in MiB. Both floors are 1,000.
+type levels struct{ disk, memory atomic.Int64 }
+
+func (m *testHost) withLevels() *levels {
+	l := &levels{}
+	l.disk.Store(2000)
+	l.memory.Store(2000)
+	m.cfg.Levels = func() (pressure.Level, pressure.Level) {
+		return pressure.Level{Free: l.disk.Load() << 20, Floor: 1000 << 20}, pressure.Level{Free: l.memory.Load() << 20, Floor: 1000 << 20}
+	}
+	return l
+}
+
+func elapse(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+// frozenWriter returns a sandbox that has been frozen for its writes, and its neighbor.
+func frozenWriter(n *node, l *levels) (writer, neighbor types.SandboxID) {
+	writer, neighbor = n.create(), n.create()
+	elapse(6 * time.Second)
+	n.m.check(n.m.host.SetUsage(writer, engine.Stats{DiskBytes: 1500 << 20}))
+	l.disk.Store(500)
+	elapse(time.Second)
+	return writer, neighbor
+}
+
+func TestWriterIsFrozenUntilSpaceIsFree(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		t, l := m.t, m.withLevels()
+		n := m.boot()
+		writer, neighbor := frozenWriter(n, l)
+		if _, err := n.DialGuest(t.Context(), writer, 80); !errors.Is(err, errdefs.ErrUnavailable) || !strings.Contains(err.Error(), "low on disk space") {
+			t.Errorf("dial: %v; want the reason", err)
+		}
+		_, err := n.save(writer, "snap-1", kindMemory)
+		m.check(err)
+		n.down()
+		n = m.boot()
+		elapse(time.Second)
+		if got := n.state(writer); !m.host.Frozen(writer) || m.host.Frozen(neighbor) || !strings.Contains(got, string(writer)+", which has 1500 MiB") {
+			t.Errorf("after a snapshot and a restart, the writer is %q; want only it frozen", got)
+		}
+		l.disk.Store(2000)
+		elapse(2 * time.Second)
+		if got := m.server.types(writer); m.host.Frozen(writer) || n.state(writer) != "running" || !strings.HasSuffix(got, "frozen snapshotted adopted thawed") {
+			t.Errorf("with free space, the writer is %q after %q", n.state(writer), got)
+		}
+	})
+}
+
+func TestFrozenSandboxCanBeKilled(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		l := m.withLevels()
+		n := m.boot()
+		writer, _ := frozenWriter(n, l)
+		m.check(n.kill(writer))
+		n.verify()
+	})
+}
+
+func TestUnrecordedFreezeEndsAtARestart(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		m.withLevels()
+		n := m.boot()
+		id := n.create()
+		n.down()
+		m.check(fake.New(m.host).Freeze(m.t.Context(), id))
+		m.boot()
+		if synctest.Wait(); m.host.Frozen(id) {
+			m.t.Error("the guest is still frozen")
+		}
+	})
+}
+
+func TestLowMemoryPausesTheLargest(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		t, l := m.t, m.withLevels()
+		l.disk.Store(9000)
+		n := m.boot()
+		largest, growing := n.create(), n.create()
+		m.check(m.host.SetUsage(largest, engine.Stats{MemoryBytes: 3000 << 20}))
+		elapse(6 * time.Second)
+		m.check(m.host.SetUsage(growing, engine.Stats{MemoryBytes: 1500 << 20}))
+		l.memory.Store(500)
+		elapse(time.Second)
+		if _, err := n.Create(t.Context(), request()); err == nil || !strings.Contains(err.Error(), "low on memory") || !m.host.Frozen(growing) {
+			t.Errorf("create: %v; want it rejected, and the growing sandbox frozen", err)
+		}
+		m.host.OnSave(func(types.SandboxID, engine.SaveSpec) error { l.memory.Store(1500); return nil })
+		elapse(5 * time.Second)
+		if r := n.recordOf(largest); !r.AwaitsMemory() || n.state(growing) != "running" || m.host.Frozen(growing) {
+			t.Errorf("the largest is %q, and the other %q", n.state(largest), n.state(growing))
+		}
+	})
+}

@@ -1,0 +1,112 @@
+// Package pressure decides which sandboxes cause a shortage of a node's disk space or memory.
+//
+// A Tracker charges each loss of free space below the floor to the sandboxes that grew in the meantime. A sandbox that is charged more than
+// a sixteenth of what is left must stop. So a fast consumer stops early, its neighbors continue, and together they never take everything.
+//
+// The package does no I/O, reads no clock and has no locks.
+package pressure
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+const (
+	// allowanceShare is the fraction of the free space that one sandbox may take during a shortage.
+	allowanceShare = 16
+	// minAllowance spares the small writes with which a user frees space, in bytes.
+	minAllowance = 4 << 20
+	// minStep is the smallest change of the free space that is worth a sample, in bytes.
+	minStep = 1 << 20
+	// maxSampleAge limits the age of the usage that growth is measured from.
+	maxSampleAge = 5 * time.Second
+
+	// fastestBytes is the consumption per second that Interval allows for.
+	fastestBytes             = 4 << 30
+	minInterval, maxInterval = 20 * time.Millisecond, time.Second
+)
+
+// Level is the free amount of a resource and the floor below which it is short, in bytes. The zero Level is never short.
+type Level struct{ Free, Floor int64 }
+
+// Short reports whether less than the floor is free.
+func (l Level) Short() bool { return l.Floor > 0 && l.Free < l.Floor }
+
+// Recovered reports whether a shortage is over. The margin avoids flapping.
+func (l Level) Recovered() bool { return l.Floor == 0 || l.Free >= l.Floor+l.Floor/10 }
+
+// Fits reports whether bytes can be taken without coming near the floor.
+func (l Level) Fits(bytes int64) bool { return l.Floor == 0 || l.Free-bytes >= 2*l.Floor }
+
+// Interval returns when to read the level again: before the fastest consumer can reach the floor.
+func (l Level) Interval() time.Duration {
+	if l.Floor == 0 {
+		return maxInterval
+	}
+	return max(minInterval, time.Duration(min(1, float64(l.Free-l.Floor)/fastestBytes)*float64(maxInterval)))
+}
+
+// MemoryFloor returns the floor for a node whose sandboxes may use budget bytes of memory.
+func MemoryFloor(budget int64) int64 { return min(max(budget/16, 256<<20), budget/8, 1<<30) }
+
+// Usage is one sandbox's use of a resource.
+type Usage struct {
+	ID types.SandboxID
+	// Guest changes when the sandbox is restored, which resets its counters.
+	Guest int
+	Bytes int64
+	// Written counts all bytes that it has written. Overwriting a reflinked block or filling a volume takes space without changing Bytes.
+	Written int64
+}
+
+// Tracker follows one resource. The zero value is ready for use.
+type Tracker struct {
+	at       time.Time
+	level    Level
+	accounts map[types.SandboxID]account
+}
+
+type account struct {
+	Usage
+
+	grown, charged int64
+}
+
+// Due reports whether Observe needs a new sample of the sandboxes.
+func (t *Tracker) Due(l Level, now time.Time) bool {
+	moved := max(l.Free-t.level.Free, t.level.Free-l.Free)
+	return l.Floor > 0 && (moved >= max(minStep, (l.Free-l.Floor)/8) || now.Sub(t.at) >= maxSampleAge)
+}
+
+// Observe takes a sample, and returns the sandboxes that must stop, largest first.
+func (t *Tracker) Observe(l Level, all []Usage, now time.Time) (causes []Usage) {
+	accounts, grown := make(map[types.SandboxID]account, len(all)), int64(0)
+	for _, u := range all {
+		a := account{Usage: u}
+		if was, ok := t.accounts[u.ID]; ok && was.Guest == u.Guest && !l.Recovered() {
+			a.grown, a.charged = max(0, u.Bytes-was.Bytes), max(0, was.charged+min(0, u.Bytes-was.Bytes))
+			if t.level.Short() { // before the shortage, the samples are too far apart
+				a.grown = max(a.grown, u.Written-was.Written)
+			}
+		}
+		accounts[u.ID], grown = a, grown+a.grown
+	}
+	lost := max(0, min(t.level.Free, l.Floor)-l.Free)
+	if !t.level.Short() && grown < (t.level.Free-l.Free)/2 {
+		lost = 0 // something else has started the shortage
+	}
+	share := min(1, float64(lost)/float64(max(1, grown)))
+	for id, a := range accounts {
+		charge := int64(share * float64(a.grown))
+		a.charged += charge
+		if accounts[id] = a; charge > 0 && a.charged > max(minAllowance, l.Free/allowanceShare) {
+			causes = append(causes, a.Usage)
+		}
+	}
+	t.at, t.level, t.accounts = now, l, accounts
+	slices.SortFunc(causes, func(x, y Usage) int { return cmp.Or(cmp.Compare(y.Bytes, x.Bytes), cmp.Compare(x.ID, y.ID)) })
+	return causes
+}

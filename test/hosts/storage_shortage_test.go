@@ -1,0 +1,113 @@
+package hosts_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// awaitReason waits until a sandbox has a state, and a reason that starts with a prefix. An empty prefix means no reason.
+func awaitReason(t *testing.T, d *harness.Daemon, id, state, prefix string) {
+	t.Helper()
+	eventually(t, 2*time.Minute, func() error {
+		s, err := d.Client().GetSandbox(t.Context(), id)
+		if err == nil && (s.State != state || !strings.HasPrefix(s.Reason, prefix) || prefix == "" && s.Reason != "") {
+			err = fmt.Errorf("sandbox %s is %s (%s); want %s (%s)", id, s.State, s.Reason, state, prefix)
+		}
+		return err
+	})
+}
+
+// awaitOutput repeats a command until its output has a text.
+func awaitOutput(t *testing.T, d *harness.Daemon, text string, args ...string) {
+	t.Helper()
+	eventually(t, 2*time.Minute, func() error {
+		cmd := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"--data-dir", d.DataDir()}, args...)...)
+		if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), text) {
+			return fmt.Errorf("%q printed %q; want %q", args, out, text)
+		}
+		return nil
+	})
+}
+
+// leaveFree fills a directory's file system except for some bytes. free undoes that.
+func leaveFree(t *testing.T, dir string, bytes int64) (free func()) {
+	t.Helper()
+	f, err := os.Create(filepath.Join(dir, "filler"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := syscall.Fallocate(int(f.Fd()), 0, 0, freeIn(t, dir)-bytes); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		if err := os.Remove(f.Name()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestFullDiskFreezesTheWriter(t *testing.T) {
+	t.Parallel()
+	for _, storage := range []string{"dir", "auto"} {
+		t.Run(storage, func(t *testing.T) {
+			d := harness.New(t, "--storage", storage, "--reserved-disk", "512MiB", "--base-sources", "dir:"+harness.TinyTree(t, "dd"), "--pool-max", "0", "--pool-min", "0")
+			d.UseDisk("32G")
+			d.Up()
+			writer, neighbor, node := create(t, d).ID, create(t, d).ID, filepath.Join(d.DataDir(), "node")
+			if storage == "auto" {
+				leaveFree(t, d.DataDir(), 1<<30) // the image cannot grow
+			}
+			free := leaveFree(t, node, 600<<20)
+			// The file fits, so that a starved daemon does not fail the test.
+			run(t, d, writer, "(sleep 2; dd if=/dev/zero of=big bs=1M count=450; echo status $? >done) </dev/null >/dev/null 2>&1 &")
+			awaitReason(t, d, writer, "running", "frozen: its node is low on disk space, and sandbox "+writer)
+			t.Logf("%d MiB are left of the reserve", freeIn(t, node)>>20)
+			awaitOutput(t, d, "sandbox "+writer, "events", "--type", "frozen")
+			awaitOutput(t, d, "low on disk space", "sandbox", "logs", writer)
+			awaitOutput(t, d, "low on disk space", "sandbox", "exec", writer, "true")
+			run(t, d, neighbor, "head -c 1000000 /dev/urandom >a")
+			if _, err := d.Client().PauseSandbox(t.Context(), neighbor, "memory"); err != nil {
+				t.Errorf("pause the neighbor: %v", err)
+			}
+			d.Signal(syscall.SIGKILL)
+			d.Up()
+			awaitReason(t, d, writer, "running", "frozen")
+			free()
+			awaitReason(t, d, writer, "running", "")
+			awaitOutput(t, d, "status 0", "sandbox", "exec", writer, "cat done")
+			if got := run(t, d, writer, "wc -c <big"); got != fmt.Sprint(450<<20) {
+				t.Errorf("the file has %s bytes", got)
+			}
+		})
+	}
+}
+
+func TestFullMemoryPausesTheLargest(t *testing.T) {
+	t.Parallel()
+	var info unix.Sysinfo_t
+	if err := unix.Sysinfo(&info); err != nil {
+		t.Fatal(err)
+	}
+	reserved := fmt.Sprintf("%dMiB", info.Totalram>>20-1200)
+	d := harness.Start(t, "--reserved-memory", reserved, "--base-sources", "dir:"+harness.TinyTree(t, "dd"),
+		"--sandbox-memory", "1150MiB", "--pool-max", "0", "--pool-min", "0", "--parked-sentries", "0")
+	largest, neighbor := create(t, d).ID, create(t, d).ID
+	run(t, d, neighbor, "dd if=/dev/zero of=/dev/shm/a bs=1M count=500")
+	// Both fit into the budget, so that a starved daemon does not fail the test.
+	run(t, d, largest, "(sleep 2; dd if=/dev/zero of=/dev/shm/a bs=1M count=570; echo status $? >done) </dev/null >/dev/null 2>&1 &")
+	awaitReason(t, d, largest, "paused", "its node is low on memory, and sandbox "+largest)
+	run(t, d, neighbor, "rm /dev/shm/a")
+	awaitReason(t, d, largest, "running", "")
+	awaitOutput(t, d, "status 0", "sandbox", "exec", largest, "cat done")
+}
