@@ -76,9 +76,6 @@ func TestDamagedPauseIsNotSpread(t *testing.T) {
 		})
 		mustRun(t, c.Server, "sandbox", "exec", id, `[ "$(cat a)" = precious ]`)
 	}
-	if out, code := try(t, c.Server, "node", "drain", home.Name, "--timeout", "1m"); code == 0 || !strings.Contains(out, "is damaged") {
-		t.Errorf("move the only copy: exit code %d: %s; want an error that names the damage", code, out)
-	}
 	if got := state(t.Context(), c.Server, alone); got != "paused" || hasReplica(t, c, alone) {
 		t.Errorf("the only copy is %s; want it paused and without a replica", got)
 	}

@@ -61,7 +61,7 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 	t.Parallel()
 	for _, storage := range []string{"dir", "auto"} {
 		t.Run(storage, func(t *testing.T) {
-			d := harness.New(t, "--storage", storage, "--reserved-disk", "512MiB", "--base-sources", "dir:"+harness.TinyTree(t, "dd"), "--pool-max", "0", "--pool-min", "0")
+			d := harness.New(t, "--storage", storage, "--reserved-disk", "512MiB", "--base-sources", "dir:"+harness.TinyTree(t, "dd", "wc"), "--pool-max", "0", "--pool-min", "0")
 			d.UseDisk("32G")
 			d.Up()
 			writer, neighbor, node := create(t, d).ID, create(t, d).ID, filepath.Join(d.DataDir(), "node")
@@ -70,7 +70,7 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 			}
 			free := leaveFree(t, node, 600<<20)
 			// The file fits, so that a starved daemon does not fail the test.
-			run(t, d, writer, "(sleep 2; dd if=/dev/zero of=big bs=1M count=450; echo status $? >done) </dev/null >/dev/null 2>&1 &")
+			run(t, d, writer, "(sleep 3; dd if=/dev/zero of=big bs=1M count=450; echo status $? >done) </dev/null >/dev/null 2>&1 &")
 			awaitReason(t, d, writer, "running", "frozen: its node is low on disk space, and sandbox "+writer)
 			t.Logf("%d MiB are left of the reserve", freeIn(t, node)>>20)
 			awaitOutput(t, d, "sandbox "+writer, "events", "--type", "frozen")
@@ -102,12 +102,19 @@ func TestFullMemoryPausesTheLargest(t *testing.T) {
 	reserved := fmt.Sprintf("%dMiB", info.Totalram>>20-1200)
 	d := harness.Start(t, "--reserved-memory", reserved, "--base-sources", "dir:"+harness.TinyTree(t, "dd"),
 		"--sandbox-memory", "1150MiB", "--pool-max", "0", "--pool-min", "0", "--parked-sentries", "0")
-	largest, neighbor := create(t, d).ID, create(t, d).ID
-	run(t, d, neighbor, "dd if=/dev/zero of=/dev/shm/a bs=1M count=500")
-	// Both fit into the budget, so that a starved daemon does not fail the test.
+	largest, neighbors := create(t, d).ID, []string{create(t, d).ID, create(t, d).ID}
+	for _, id := range neighbors {
+		run(t, d, id, "dd if=/dev/zero of=/dev/shm/a bs=1M count=245")
+	}
+	// All fit into the budget, so that a starved daemon does not fail the test.
 	run(t, d, largest, "(sleep 2; dd if=/dev/zero of=/dev/shm/a bs=1M count=570; echo status $? >done) </dev/null >/dev/null 2>&1 &")
 	awaitReason(t, d, largest, "paused", "its node is low on memory, and sandbox "+largest)
-	run(t, d, neighbor, "rm /dev/shm/a")
+	for _, id := range neighbors {
+		awaitReason(t, d, id, "running", "")
+		run(t, d, id, "rm /dev/shm/a")
+	}
 	awaitReason(t, d, largest, "running", "")
 	awaitOutput(t, d, "status 0", "sandbox", "exec", largest, "cat done")
+	out, _ := d.CLI(t.Context(), "events", "--sandbox", largest)
+	t.Log(out)
 }
