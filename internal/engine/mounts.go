@@ -43,7 +43,8 @@ type LockHolder interface {
 
 // Freezer is an Engine that can stop a guest's processes, and with them its writes to mounts, until Thaw.
 type Freezer interface {
-	// Freeze does nothing for a frozen guest. It returns ErrNotFound if the guest does not exist.
+	// Freeze does nothing for a frozen guest. It returns ErrNotFound if the guest does not exist. After another error, the guest may be
+	// frozen. A successful Save without Hold thaws it.
 	Freeze(ctx context.Context, id types.SandboxID) error
 }
 

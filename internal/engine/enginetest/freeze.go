@@ -11,7 +11,10 @@ import (
 func testFreeze(t *testing.T, m Host) {
 	t.Helper()
 	e, spec := m.Open(t), m.StatefulSpec(t)
-	freezer, ok := e.(engine.Freezer)
+	freezer, ok := e.(interface {
+		engine.Freezer
+		engine.Meter
+	})
 	if !ok {
 		t.Fatal("the engine cannot freeze guests")
 	}

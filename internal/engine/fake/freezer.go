@@ -20,7 +20,7 @@ func (e *Engine) Freeze(_ context.Context, id types.SandboxID) error {
 	return nil
 }
 
-// Footprint implements engine.Freezer. SetUsage changes it.
+// Footprint implements engine.Meter. SetUsage changes it.
 func (e *Engine) Footprint(id types.SandboxID) (engine.Footprint, error) {
 	s, err := e.Stats(context.Background(), id)
 	return engine.Footprint{MemoryBytes: s.MemoryBytes, DiskBytes: s.DiskBytes}, err

@@ -7,7 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 )
 
-var _ engine.Freezer = (*Engines)(nil)
+var _ engine.Meter = (*Engines)(nil)
 
 // Freeze implements engine.Freezer.
 func (es *Engines) Freeze(ctx context.Context, id types.SandboxID) error {
@@ -20,10 +20,10 @@ func (es *Engines) Freeze(ctx context.Context, id types.SandboxID) error {
 	return err
 }
 
-// Footprint implements engine.Freezer.
+// Footprint implements engine.Meter.
 func (es *Engines) Footprint(id types.SandboxID) (engine.Footprint, error) {
 	return dispatch(es, func(e engine.Engine) (engine.Footprint, error) {
-		if with, ok := e.(engine.Freezer); ok {
+		if with, ok := e.(engine.Meter); ok {
 			return with.Footprint(id)
 		}
 		return engine.Footprint{}, engine.NotRunning(id)

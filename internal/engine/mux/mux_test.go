@@ -18,7 +18,6 @@ type first struct {
 	engine.LockHolder
 	engine.Addresser
 	engine.Chowner
-	engine.Freezer
 	engine.Extractor
 	engine.Versioner
 	engine.Sharer

@@ -26,7 +26,7 @@ func (e *Engine) Freeze(ctx context.Context, id types.SandboxID) error {
 	return nil
 }
 
-// Footprint implements engine.Freezer.
+// Footprint implements engine.Meter.
 func (e *Engine) Footprint(id types.SandboxID) (engine.Footprint, error) {
 	g, err := e.guests.Find(id)
 	if err != nil {

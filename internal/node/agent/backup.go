@@ -52,7 +52,7 @@ func (a *Agent) whileFrozen(ctx context.Context, all []*instance, do func() erro
 			return err
 		}
 		defer a.release(in)
-		if in.record().State != types.StateRunning || !in.alive() {
+		if r := in.record(); r.State != types.StateRunning || isFrozen(&r) || !in.alive() {
 			continue
 		}
 		freezer, ok := a.guests.engine.(engine.Freezer)

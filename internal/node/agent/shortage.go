@@ -32,11 +32,16 @@ const (
 	wakeInterval = 10 * time.Second
 )
 
+type meteredFreezer interface {
+	engine.Freezer
+	engine.Meter
+}
+
 // shortage is the state of watchShortage. Only its goroutine uses the fields, except busy.
 type shortage struct {
 	*Agent
 
-	freezer      engine.Freezer
+	freezer      meteredFreezer
 	disk, memory pressure.Tracker
 	// footprints is the latest sample.
 	footprints map[types.SandboxID]engine.Footprint
@@ -50,7 +55,7 @@ type shortage struct {
 
 // watchShortage stops the sandboxes that would exhaust the node's disk or memory, until ctx is done.
 func (a *Agent) watchShortage(ctx context.Context) {
-	freezer, ok := a.guests.engine.(engine.Freezer)
+	freezer, ok := a.guests.engine.(meteredFreezer)
 	if !ok || a.cfg.Levels == nil {
 		return
 	}

@@ -1,31 +1,13 @@
 package gvisor
 
 import (
-	"context"
-	"fmt"
-
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 )
 
-var _ engine.Freezer = (*Engine)(nil)
+var _ engine.Meter = (*Engine)(nil)
 
-// Freeze implements engine.Freezer.
-func (e *Engine) Freeze(ctx context.Context, id types.SandboxID) error {
-	g, err := e.guests.Find(id)
-	if err != nil {
-		return err
-	}
-	if !g.running() {
-		return engine.NotRunning(id)
-	}
-	if err := e.freeze(ctx, g); err != nil {
-		return fmt.Errorf("freeze sandbox %s: %w", id, err)
-	}
-	return nil
-}
-
-// Footprint implements engine.Freezer.
+// Footprint implements engine.Meter.
 func (e *Engine) Footprint(id types.SandboxID) (engine.Footprint, error) {
 	g, err := e.guests.Find(id)
 	if err != nil {

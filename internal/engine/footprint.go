@@ -2,18 +2,14 @@ package engine
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"os"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// Freezer is an Engine that can stop a guest from using more of the host.
-type Freezer interface {
-	// Freeze stops a guest until Thaw, Stop or a successful Save without Hold. It needs neither memory nor disk space, and does nothing for
-	// a frozen guest. After an error other than ErrNotFound, the guest may be frozen.
-	Freeze(ctx context.Context, id types.SandboxID) error
+// Meter is an Engine that can measure its guests cheaply.
+type Meter interface {
 	// Footprint returns what a guest uses of the host, or ErrNotFound. Unlike Stats, it never waits for the guest. It may be called
 	// concurrently with any other method.
 	Footprint(id types.SandboxID) (Footprint, error)
