@@ -21,6 +21,9 @@ type Compatibility struct {
 	// BuildsStages means that the node has CapabilityStages. NeedsStages means that a build requires it.
 	BuildsStages bool `json:"-"`
 	NeedsStages  bool `json:"-"`
+	// Recovers means that the node has CapabilityRecovery. NeedsRecovery means that the sandbox requires it.
+	Recovers      bool `json:"-"`
+	NeedsRecovery bool `json:"needs_recovery,omitempty"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM. Such a node also restores the checkpoints of other nodes.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }
@@ -38,7 +41,7 @@ const CapabilityGVisorKVM = "kvm_platform"
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{
 		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
-		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM,
+		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers,
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -53,7 +56,7 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 	}
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
 		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
-		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM)
+		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM) && (m.Recovers || !source.NeedsRecovery)
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -66,6 +69,16 @@ func (m *Compatibility) WithRules(rules *EgressRules) *Compatibility {
 		own = *m
 	}
 	own.NeedsFilter = true
+	return &own
+}
+
+// WithRecovery returns the properties that a sandbox with recovery points depends on. m may be nil.
+func (m *Compatibility) WithRecovery() *Compatibility {
+	var own Compatibility
+	if m != nil {
+		own = *m
+	}
+	own.NeedsRecovery = true
 	return &own
 }
 
@@ -101,6 +114,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return "runs an earlier version, which cannot enforce outbound rules: upgrade it"
 	case source.NeedsStages && !m.BuildsStages:
 		return "runs an earlier version, which cannot build this template: upgrade it"
+	case source.NeedsRecovery && !m.Recovers:
+		return "runs an earlier version, which has no recovery points: upgrade it"
 	case m.SecurityLevel < source.SecurityLevel:
 		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
 	}

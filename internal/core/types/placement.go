@@ -60,6 +60,8 @@ type Replica struct {
 	Engine Engine `json:"engine,omitempty"`
 	// Where is the part of the sandbox's metadata that constrains its placement.
 	Where map[string]string `json:"where,omitempty"`
+	// Sandbox is set if Checkpoint is a recovery point, which the sandbox has run past. It has the sandbox's latest known settings.
+	Sandbox *Sandbox `json:"sandbox,omitempty"`
 	// Returning means that Home was chosen for the recovery and may not have received the sandbox yet.
 	Returning bool      `json:"returning,omitempty"`
 	At        time.Time `json:"at"`

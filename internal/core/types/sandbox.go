@@ -92,6 +92,13 @@ type Sandbox struct {
 	EngineVersion string `json:"engine_version,omitempty"`
 	// Resumes counts how often it was resumed. Nodes of 0.1 and 0.2 do not count.
 	Resumes int64 `json:"resumes,omitempty"`
+	// RecoveryPoint is the state to which it can return if its guest is lost. A paused sandbox has none, because it has its Checkpoint.
+	RecoveryPoint RecoveryPoint `json:"recovery_point,omitzero"`
+	// RecoveredAt is when it last returned to a recovery point, and RecoveredFrom is the time of that point.
+	RecoveredAt   time.Time `json:"recovered_at,omitzero"`
+	RecoveredFrom time.Time `json:"recovered_from,omitzero"`
+	// Interrupted means that the shutdown or the failure of its host has paused it. The server resumes it as soon as it can.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // minWakeTimeout is the minimum timeout after an auto-resume.
@@ -160,4 +167,6 @@ type Node struct {
 	BuildsStages bool `json:"builds_stages,omitempty"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
+	// Recovers means that the node has CapabilityRecovery.
+	Recovers bool `json:"recovers,omitempty"`
 }

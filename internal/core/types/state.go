@@ -41,10 +41,10 @@ var transitions = map[SandboxState][]SandboxState{
 	StatePaused:    {StateResuming, StateMigrating, StateStopping, StateLost, StateFailed, StateDeleted},
 	StateResuming:  {StateRunning, StatePaused, StateFailed, StateLost, StateStopping, StateDeleted},
 	StateMigrating: {StateRunning, StatePaused, StateStopping, StateFailed, StateLost, StateDeleted},
-	StateStopping:  {StateStopped, StateFailed, StateLost, StateDeleted},
+	StateStopping:  {StateStopped, StatePaused, StateFailed, StateLost, StateDeleted},
 	StateStopped:   {StateResuming, StateDeleted},
 	StateLost:      {StateRunning, StatePaused, StateDeleted},
-	StateFailed:    {StateDeleted},
+	StateFailed:    {StatePaused, StateDeleted},
 }
 
 // CanBecome reports whether a sandbox in state s may change to state next.

@@ -86,6 +86,8 @@ type Template struct {
 	Tolerations  string `json:"tolerations,omitempty"`
 	// IdleTimeout measures the timeouts of its sandboxes from their last activity.
 	IdleTimeout bool `json:"idle_timeout,omitempty"`
+	// CheckpointEvery is the default of KeyCheckpointEvery for its sandboxes.
+	CheckpointEvery string `json:"checkpoint_every,omitempty"`
 	// Egress are the outbound rules of its builds, and of its sandboxes that request none.
 	Egress *EgressRules `json:"egress,omitempty"`
 	// Engine is the default engine of its sandboxes.
