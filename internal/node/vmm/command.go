@@ -37,6 +37,11 @@ func (m *instance) command(ctx context.Context, action types.VMAction, grace tim
 	defer release()
 	rec, r := m.current()
 	state := rec.Status.State
+	if action == types.VMStop && rec.Interrupted { // its user wants it to stay off
+		if err := m.update(func(r *record) { r.Interrupted = false }); err != nil {
+			return err
+		}
+	}
 	switch {
 	case rec.Moving && (r != nil || action != types.VMStop):
 		return errMoving(&rec)

@@ -89,6 +89,8 @@ type Manager struct {
 	revision  int64
 	changed   chan struct{}
 	closed    bool
+	// interrupted means that no VM may start, because the host is about to shut down or disappear.
+	interrupted bool
 }
 
 // New locates QEMU. It also succeeds on a host without QEMU, and the manager then rejects VMs with the reason. Close stops the manager and
@@ -143,6 +145,7 @@ func (ms *Manager) Recover(ctx context.Context) error {
 		return err
 	}
 	close(ms.recovered)
+	ms.Continue()
 	return nil
 }
 

@@ -56,6 +56,8 @@ type record struct {
 	Moving bool `json:"moving,omitempty"`
 	// Ending is set during a shutdown.
 	Ending *shutdown `json:"ending,omitempty"`
+	// Interrupted means that the VM was shut down because of its host, and is started again with the next process.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // shutdown describes a stop in progress. It is graceful until By and forced afterwards. Restart starts the VM again after it.

@@ -86,6 +86,9 @@ func (m *instance) start(ctx context.Context) error {
 
 // turnOn starts QEMU. A VM that has arrived with its memory stays paused until Settle. The caller holds opLock.
 func (m *instance) turnOn(ctx context.Context) error {
+	if err := m.checkNotInterrupted(); err != nil {
+		return err
+	}
 	rec, _ := m.current()
 	board, cpu, err := m.tools.chooseHardware(&rec, m.restoresMemory())
 	if err != nil {
@@ -102,7 +105,7 @@ func (m *instance) turnOn(ctx context.Context) error {
 	if err == nil {
 		err = m.update(func(r *record) {
 			r.Started, r.Boot, r.Network, r.Ending, r.AgentToken, r.Addresses = true, bootID(), &at, nil, token, nil
-			r.MachineType, r.CPU, r.SnapshotLimit = board, cpu, len(r.Snapshots)+maxLiveSnapshots
+			r.MachineType, r.CPU, r.SnapshotLimit, r.Interrupted = board, cpu, len(r.Snapshots)+maxLiveSnapshots, false
 		})
 	}
 	var r *qemuProcess

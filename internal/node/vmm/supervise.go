@@ -166,7 +166,9 @@ func (m *instance) reap(ctx context.Context, r *qemuProcess) error {
 	how := r.await()
 	next := status(types.VMStopped, "")
 	if why := r.exitReason.Load(); why != nil {
-		next.Reason = *why
+		if next.Reason = *why; m.wasInterrupted() {
+			next.Reason = interruptedPrefix + next.Reason
+		}
 	} else {
 		next = status(types.VMCrashed, how)
 	}
