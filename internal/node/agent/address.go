@@ -29,11 +29,11 @@ func (cr *creator) address(o *createSpec) error {
 	return nil
 }
 
-// address returns the sandbox's overlay address, or "" if the sandbox has stopped and the server has acknowledged that.
+// address returns the sandbox's overlay address, or "" if the sandbox has stopped for good and the server has acknowledged that.
 func (in *instance) address(acknowledged int64) string {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.rec.State.Ended() && in.rec.Last.Sequence <= acknowledged {
+	if in.rec.State.Ended() && !in.rec.Recoverable() && in.rec.Last.Sequence <= acknowledged {
 		return ""
 	}
 	return in.rec.Address

@@ -35,6 +35,7 @@ type Agent struct {
 	saver        *saver
 	mover        *mover
 	creator      *creator
+	evacuator    *evacuator
 	egressFilter egressFilter
 	servers      []*reporter // the first is the primary
 
@@ -108,6 +109,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.saver = &saver{registry: rg, guests: a.guests, pools: a.pools}
 	a.mover = &mover{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools, saver: a.saver, memberOf: d.MemberOf}
 	a.creator = &creator{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools}
+	a.evacuator = &evacuator{registry: rg, guests: a.guests, pools: a.pools, saver: a.saver, vms: d.VMs, turn: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
 	a.Builder = builder.New(builder.Config{Node: rg.node, FilesDir: cfg.FilesDir, MaxBuilds: cfg.MaxBuilds, ProxyEnv: cfg.ProxyEnv}, builder.Deps{
 		Host: buildHost{a}, Images: d.Images, Holds: &a.artifacts.held, Logger: d.Logger, Measure: rg.metrics.built,
 	})
@@ -134,6 +136,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { a.watchShortage(ctx); return nil })
 	g.Go(func() error { a.RunVolumes(ctx); return nil })
 	g.Go(func() error { return a.watchVolumes(ctx) })
+	g.Go(func() error { a.saver.savePoints(ctx); return nil })
 	err := g.Wait()
 	a.tasks.stop()
 	a.closeIdle()

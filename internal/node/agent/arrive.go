@@ -45,6 +45,9 @@ func (mv *mover) arrive(ctx context.Context, in *instance, generation int64, pau
 	case r.Generation != generation:
 		return otherGeneration(&r.Sandbox, generation)
 	}
+	if r.GuestLost {
+		return mv.arriveLost(ctx, in)
+	}
 	if paused {
 		r.WasRunning = false
 		return mv.finishMovePaused(ctx, in, r, "arrived")

@@ -276,12 +276,19 @@ func (ar *artifacts) forgetReplica(ctx context.Context, id string) error {
 	return nil
 }
 
-// replicas returns the IDs of the checkpoints that this node stores for other nodes.
-func (ar *artifacts) replicas() (ids []string) {
+// ownCheckpoints returns the pause checkpoints and recovery points of the node's sandboxes.
+func (ar *artifacts) ownCheckpoints() map[string]bool {
 	own := map[string]bool{}
 	for _, in := range ar.instances() {
-		own[in.record().Checkpoint] = true
+		r := in.record()
+		own[r.Checkpoint], own[r.RecoveryPoint.Checkpoint] = true, true
 	}
+	return own
+}
+
+// replicas returns the IDs of the checkpoints that this node stores for other nodes.
+func (ar *artifacts) replicas() (ids []string) {
+	own := ar.ownCheckpoints()
 	for _, m := range ar.saves.List() {
 		if m.Replica && !own[m.ID] {
 			ids = append(ids, m.ID)
@@ -348,10 +355,7 @@ func (ar *artifacts) sweepImages(ctx context.Context) error {
 
 // sweepCheckpoints deletes pause checkpoints that no sandbox refers to. The server manages all other checkpoints, including replicas.
 func (ar *artifacts) sweepCheckpoints(ctx context.Context) error {
-	needed := map[string]bool{}
-	for _, in := range ar.instances() {
-		needed[in.record().Checkpoint] = true
-	}
+	needed := ar.ownCheckpoints()
 	for _, m := range ar.saves.List() {
 		if !m.Pause || m.Replica || needed[m.ID] {
 			continue

@@ -43,7 +43,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 	}
 	r := in.record()
 	m := manifestOf(&r, types.CheckpointKind(spec.Kind))
-	m.Pause = r.Checkpoint == id
+	m.Pause = r.Checkpoint == id || in.nextPoint == id
 	m.Bytes, m.MemoryBytes = saved.Bytes+saved.SharedBytes, saved.MemoryBytes
 	return sv.saves.Commit(st, m)
 }

@@ -158,6 +158,8 @@ type Deps struct {
 	Bucket transfer.Bucket
 	// Sentries has the binaries of the gVisor versions that checkpoints need. It is nil if the engine needs none.
 	Sentries sentries
+	// VMs are shut down in an evacuation. It may be nil.
+	VMs vms
 	// Dial connects to guests. Default: a net.Dialer.
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
 	Registerer prometheus.Registerer

@@ -196,7 +196,7 @@ func TestKilledAtEachStep(t *testing.T) {
 		},
 		"resume": {
 			paused, func(n *node, id types.SandboxID) error { _, err := n.resumeIt(id); return err }, "paused new/new", "running new/new",
-			"acquire network, start guest, remove checkpoint",
+			"acquire network, start guest",
 		},
 		"pause that leaves the guest": {
 			running, func(n *node, id types.SandboxID) error { return n.pauseIt(id, kindMemory) }, "running new/new", "paused new/new",
@@ -204,7 +204,7 @@ func TestKilledAtEachStep(t *testing.T) {
 		},
 		"resume of a guest that was left": {
 			paused, func(n *node, id types.SandboxID) error { _, err := n.resumeIt(id); return err }, "paused new/new", "running new/new",
-			"thaw guest, remove checkpoint",
+			"thaw guest",
 		},
 		"snapshot": {
 			running, func(n *node, id types.SandboxID) error { _, err := n.save(id, "later", kindMemory); return err }, "running new/new", "running new/new",
@@ -216,11 +216,11 @@ func TestKilledAtEachStep(t *testing.T) {
 		},
 		"rollback": {
 			running, func(n *node, id types.SandboxID) error { return n.rewind(id, "snap") }, "running new/new", "running old/old",
-			"begin checkpoint, commit checkpoint, stop guest, release network, acquire network, start guest, remove checkpoint",
+			"begin checkpoint, commit checkpoint, stop guest, release network, acquire network, start guest",
 		},
 		"rollback while paused": {
 			paused, func(n *node, id types.SandboxID) error { return n.rewind(id, "snap") }, "paused new/new", "running old/old, paused old/old",
-			"begin checkpoint, commit checkpoint, acquire network, start guest, remove checkpoint, remove checkpoint",
+			"begin checkpoint, commit checkpoint, acquire network, start guest, remove checkpoint",
 		},
 		"kill while paused": {
 			paused, func(n *node, id types.SandboxID) error { return n.kill(id) }, "paused new/new", "deleted: killed",

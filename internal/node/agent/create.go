@@ -133,7 +133,7 @@ func (cr *creator) join(key string) (f *flight, mine bool) {
 
 // create claims a warm sandbox if there is one, and otherwise starts a new one.
 func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string, error) {
-	if err := errors.Join(cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
+	if err := errors.Join(cr.checkNotEvacuating(), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
 	}
 	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater()) && !o.from.MustCopyFor(o.project) && !o.startsServices()
@@ -226,8 +226,12 @@ func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how
 	if !in.alive() {
 		return errdefs.Unavailablef("sandbox %s exited during startup", in.id)
 	}
+	if err := cr.checkNotEvacuating(); err != nil { // the evacuation may not have seen this sandbox
+		return err
+	}
 	r := in.record()
 	r.StartedAt, r.EndAt = now(), time.Time{}
+	in.restartPoints(r.StartedAt)
 	created := journal.Change{Type: "created", Time: r.StartedAt, Sandbox: r.Sandbox}
 	if o.timeout > 0 {
 		r.EndAt = r.StartedAt.Add(o.timeout)

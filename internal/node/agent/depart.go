@@ -51,7 +51,7 @@ func (a *Agent) Depart(ctx context.Context, req *agentv1.DepartRequest) (*agentv
 		a.log.WarnContext(ctx, "sandbox departure failed", slog.String("op", "depart"), slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 		return nil, wire.ToConnectError(err)
 	}
-	p, err := a.moveManifestOf(in)
+	p, err := a.moveManifestOf(in.record())
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}

@@ -12,14 +12,16 @@
 //     transfer fetches missing ones.
 //   - guests starts, connects to and stops guests (start.go, guest.go, dial.go, memory.go).
 //   - pools creates warm sandboxes and admits all sandboxes (warm.go, admit.go). Package warmpool tracks the warm ones.
-//   - saver pauses, resumes, snapshots and rolls back (checkpoint.go, pause.go, resume.go, rollback.go).
+//   - saver pauses, resumes, snapshots and rolls back (checkpoint.go, pause.go, resume.go, rollback.go), and saves
+//     recovery points (point_save.go). A sandbox whose guest is dead returns to its point (point_return.go).
 //   - mover moves sandboxes between nodes (depart.go, receive.go, arrive.go, live_move.go).
 //   - creator claims a warm sandbox or starts a new one (create.go). Package builder gets its sandboxes through build.go.
+//   - evacuator saves everything before the host shuts down or disappears (evacuate.go).
 //   - Agent serves the server's commands, recovers after a restart and reports. The loop in run.go executes the timed actions that
 //     package reconcile, a pure function, plans.
 //
 // A sandbox's state determines which copy is authoritative: the guest while it is running or pausing, and the checkpoint while it is
-// paused or resuming. The other copy is deleted, both in normal operation and after a crash.
+// paused or resuming. After a resume the checkpoint stays as the recovery point, which is used only once the guest is dead.
 //
 // A failed step needs no undo list. Stop, Release and Forget are idempotent, and clear calls all three. It is the cleanup after every
 // failed step, after a crash and on each retry.

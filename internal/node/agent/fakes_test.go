@@ -222,7 +222,8 @@ func (f *fakeImages) Recover(context.Context) error { return nil }
 
 // fakeServer receives reports like a server.
 type fakeServer struct {
-	secret []byte
+	evacuation atomic.Pointer[nodev1.EvacuationProgress]
+	secret     []byte
 
 	mu         sync.Mutex
 	epoch      int64
@@ -287,7 +288,7 @@ func (s *fakeServer) Report(_ context.Context, r *nodev1.ReportRequest) (*nodev1
 			return nil, err
 		}
 	}
-	return &nodev1.ReportResponse{AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides), CheckpointFormat: s.format.Load()}, nil
+	return &nodev1.ReportResponse{AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides), CheckpointFormat: s.format.Load(), Evacuation: s.evacuation.Load()}, nil
 }
 
 // decide makes the server claim timeout enforcement for the given time after each report. 0 disables that.

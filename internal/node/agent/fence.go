@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/journal"
 )
 
 // fenceInterval is how often the node checks whether its sandboxes' volumes have moved to another node.
@@ -49,6 +50,6 @@ func (a *Agent) checkVolumeOwner(ctx context.Context, in *instance) error {
 func (a *Agent) fence(ctx context.Context, in *instance) {
 	defer a.release(in)
 	if why := a.checkVolumeOwner(ctx, in); why != nil {
-		a.retryLater(ctx, in, a.guests.markLost(ctx, in, why.Error()))
+		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateLost, Reason: why.Error(), Type: "lost"}))
 	}
 }

@@ -153,7 +153,7 @@ func (a *Agent) Load() *agentv1.Load {
 // loadOf returns the node's load for the given journal totals.
 func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.now())
-	out.DiskPressure = a.cfg.DiskPressure()
+	out.DiskPressure, out.Evacuation = a.cfg.DiskPressure(), agentv1.Evacuation(a.evacuation.Load())
 	out.LowDisk = isLowDisk(out.GetUsedDisk(), out.GetDiskPressure())
 	if a.cfg.Problems != nil {
 		out.Problems = a.cfg.Problems()

@@ -25,6 +25,8 @@ type instance struct {
 	saving atomic.Bool
 	// guardedGeneration is the generation at which a server last guarded the sandbox. Its replicas are valid only for that one.
 	guardedGeneration atomic.Int64
+	// nextPoint is the ID of the recovery point that is being saved. op guards it.
+	nextPoint string
 
 	mu          sync.Mutex
 	rec         journal.Record // as last written to the journal
@@ -50,6 +52,7 @@ type instance struct {
 	samples    samples
 	retryAt    time.Time // earliest time of the next cleanup attempt
 	tries      int
+	points     pointSchedule
 }
 
 func newInstance(r *journal.Record) *instance {
@@ -175,7 +178,7 @@ func (in *instance) currentIncarnation() int {
 func (in *instance) inTransition() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.departing || in.rec.State == types.StatePausing || in.rec.State == types.StateResuming
+	return in.departing || in.points.saving || in.rec.State == types.StatePausing || in.rec.State == types.StateResuming
 }
 
 // alive reports whether the guest is not known to have exited.

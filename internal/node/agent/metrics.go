@@ -44,7 +44,7 @@ func newMetrics() *metrics {
 			Buckets: []float64{1, 3, 10, 30, 60, 120, 300, 600, 1800},
 		}, []string{"result"}),
 		saves: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "cloister_node_checkpoint_seconds", Help: "Duration of pauses, resumes, snapshots and rollbacks.",
+			Name: "cloister_node_checkpoint_seconds", Help: "Duration of pauses, resumes, snapshots, rollbacks and recovery points.",
 			Buckets: []float64{.01, .02, .04, .06, .08, .12, .16, .32, .64, 1.28, 2.5, 5, 10, 30, 60, 300},
 		}, []string{"op", "result"}),
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{

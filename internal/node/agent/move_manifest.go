@@ -16,8 +16,7 @@ import (
 )
 
 // moveManifestOf returns the metadata that another node needs, in addition to the guest or checkpoint, to take over a sandbox.
-func (rg *registry) moveManifestOf(in *instance) (*agentv1.Parcel, error) {
-	r := in.record()
+func (rg *registry) moveManifestOf(r journal.Record) (*agentv1.Parcel, error) {
 	var saved *agentv1.Checkpoint
 	if !isLiveMove(&r) {
 		m, err := rg.saves.Get(r.Checkpoint)
@@ -51,6 +50,7 @@ func (mv *mover) fromMoveManifest(p *agentv1.Parcel, generation int64) (*journal
 	r.AutoPauseKind = wire.CheckpointKind(b.GetAutoPauseKind())
 	r.State, r.Received, r.Generation, r.Deadline = types.StateMigrating, true, generation, now().Add(r.Resources.SaveTimeout(moveDeadline))
 	r.Reason, r.EndedAt = "", time.Time{}
+	r.NeedsPoint, r.RecoveryPoint = r.WasRunning && r.RecoveryPoint.Exists(), types.RecoveryPoint{}
 	if left := p.GetLeft(); left != nil {
 		r.EndAt = now().Add(left.AsDuration())
 	}
@@ -91,10 +91,14 @@ func checkReceived(r *journal.Record, was int64, c *agentv1.Checkpoint) error {
 }
 
 // moveManifestFor returns the encoded parcel to send with a checkpoint. It describes the sandbox that is paused or migrating in the
-// checkpoint. Without such a sandbox, it is the parcel that was fetched with the checkpoint, or nil.
+// checkpoint, or has it as its recovery point. Without such a sandbox, it is the parcel that was fetched with the checkpoint, or nil.
 func (rg *registry) moveManifestFor(id string) ([]byte, error) {
 	if in := rg.ownerOf(id); in != nil {
-		p, err := rg.moveManifestOf(in)
+		r := in.record()
+		if r.Checkpoint != id {
+			r.Sandbox, r.WasRunning = r.AtRecoveryPoint(), false
+		}
+		p, err := rg.moveManifestOf(r)
 		if err != nil {
 			return nil, err
 		}

@@ -41,6 +41,8 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 	defer a.release(in)
 	r := in.record()
 	switch {
+	case r.State == types.StatePaused && r.Interrupted && !req.GetTimedOut():
+		return a.stayPaused(ctx, in)
 	case r.State == types.StatePaused:
 		return nil, wire.ToConnectError(errdefs.Conflictf("sandbox %s is already paused", in.id))
 	case r.State != types.StateRunning || !in.alive():

@@ -59,6 +59,9 @@ func (mv *mover) receivedRecord(ctx context.Context, req *agentv1.ReceiveRequest
 	if got := p.GetCheckpoint().GetId(); got != id {
 		return nil, errdefs.Invalidf("the parcel of checkpoint %s names a different checkpoint, %.80q", id, got)
 	}
+	if req.GetLost() != nil {
+		return mv.fromRecoveryPoint(p, req.GetLost(), req.GetGeneration())
+	}
 	return mv.fromMoveManifest(p, req.GetGeneration())
 }
 
@@ -77,6 +80,9 @@ func (mv *mover) admitReceived(ctx context.Context, r *journal.Record) (*instanc
 			return nil, errdefs.Conflictf("sandbox %s is already on node %s: it is %s, with generation %d", r.ID, mv.node, have.State, have.Generation)
 		}
 		mv.release(in)
+	}
+	if err := mv.checkNotEvacuating(); err != nil {
+		return nil, err
 	}
 	var in *instance
 	err := mv.pools.withCapacity(ctx, r.Held(), func() error {
@@ -206,7 +212,7 @@ func (mv *mover) forgetCopy(ctx context.Context, in *instance, below int64) erro
 	case r.Last.Type == "killed" && r.Last.Sequence > mv.journal.Totals().Acknowledged:
 		// After a success, the server would ignore the kill, and a recovered copy would remain.
 		return errdefs.Unavailablef("node %s has not reported the kill of sandbox %s yet", mv.node, in.id)
-	case r.State.Ended() || !mv.has(in):
+	case r.State.Ended() && !r.Recoverable() || !mv.has(in):
 		return nil
 	case below > 0 && r.Generation >= below:
 		return errdefs.Conflictf("sandbox %s has generation %d on node %s, which is not below %d: it was not deleted", in.id, r.Generation, mv.node, below)
@@ -236,6 +242,7 @@ func (mv *mover) dropCopy(ctx context.Context, in *instance) error {
 		return err
 	}
 	mv.dropFetched(ctx, &r)
+	mv.dropLater(r.RecoveryPoint.Checkpoint)
 	mv.wakeReporters()
 	mv.drop(in)
 	mv.log.InfoContext(ctx, "sandbox copy deleted", slog.String("op", "forget"), slog.String("sandbox_id", string(in.id)),

@@ -98,6 +98,10 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 		return err
 	}
 	defer a.release(in)
+	gone := "the sandbox's process exited while its node was stopped or restarting"
+	if boot := in.record().Clock.Boot; boot != "" && boot != a.clock.boot {
+		gone = "its host restarted without a clean shutdown"
+	}
 	if err := a.recoverExpiry(ctx, in); err != nil {
 		a.log.WarnContext(ctx, "sandbox timeout not adjusted", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 	}
@@ -121,8 +125,12 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 	case r.State == types.StatePausing:
 		err = a.saver.recoverPausing(ctx, in)
 	case !running:
-		err = a.guests.markLost(ctx, in, "the sandbox's process exited while its node was stopped or restarting")
+		err = a.guests.markLost(ctx, in, gone)
 	default:
+		// The restart may have interrupted a snapshot, recovery point or backup. A guest that is only slow is still adopted.
+		if err := a.guests.engine.Thaw(ctx, in.id); err != nil {
+			a.log.WarnContext(ctx, "adopted sandbox not thawed", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+		}
 		err = a.guests.adopt(ctx, in)
 	}
 	if err != nil && ctx.Err() == nil {

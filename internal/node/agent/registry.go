@@ -28,6 +28,8 @@ type registry struct {
 	lowMemory atomic.Bool
 	// listeners have capacity 1 and are signaled when there is something to report.
 	listeners []chan struct{}
+	// evacuation is an agentv1.Evacuation.
+	evacuation atomic.Int32
 
 	mu    sync.RWMutex
 	all   map[types.SandboxID]*instance
@@ -88,17 +90,24 @@ func (rg *registry) drop(in *instance) {
 	}
 }
 
-// put writes an instance's record to the journal, then to the instance.
+// put writes an instance's record to the journal, then to the instance. It deletes a recovery point that the record no longer has.
 //
 // Preconditions: the caller holds in.op.
 func (rg *registry) put(ctx context.Context, in *instance, r journal.Record, changes ...journal.Change) error {
 	old := in.record()
 	rg.clock.stamp(&old, &r)
+	clearObsolete(&r.Sandbox)
+	for i := range changes {
+		clearObsolete(&changes[i].Sandbox)
+	}
 	r, err := rg.journal.Put(ctx, r, changes...)
 	if err != nil {
 		return err
 	}
 	in.set(&r)
+	if !r.Owns(old.RecoveryPoint.Checkpoint) {
+		rg.dropLater(old.RecoveryPoint.Checkpoint)
+	}
 	rg.wakeReconciler()
 	if len(changes) > 0 {
 		rg.wakeReporters()
@@ -168,10 +177,10 @@ func (rg *registry) errForgotten(in *instance) error {
 	return errdefs.NotFoundf("sandbox %s is no longer on node %s", in.id, rg.node)
 }
 
-// ownerOf returns the sandbox that is paused or migrating in a checkpoint, or nil.
+// ownerOf returns the sandbox that is paused or migrating in a checkpoint, or has it as its recovery point, or nil.
 func (rg *registry) ownerOf(id string) *instance {
 	for _, in := range rg.instances() {
-		if in.record().Checkpoint == id {
+		if r := in.record(); r.Owns(id) {
 			return in
 		}
 	}

@@ -27,6 +27,8 @@ type resumeSpec struct {
 	cold      bool
 	autoPause *bool
 	permitted bool // by the server, see Guard
+	// interrupted resumes only an interrupted sandbox, with the time that it had left.
+	interrupted bool
 }
 
 // Resume resumes a paused sandbox, or sets the timeout of a running one. Concurrent calls for one sandbox restore it once.
@@ -38,7 +40,7 @@ func (a *Agent) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv
 	}
 	w := resumeSpec{
 		lifetime: lifetime{forever: req.GetTimeout() == nil, extendOnly: req.GetExtendOnly()},
-		cold:     req.GetCold(), autoPause: req.AutoPause, permitted: req.GetPermitted(),
+		cold:     req.GetCold(), autoPause: req.AutoPause, permitted: req.GetPermitted(), interrupted: req.GetInterrupted(),
 	}
 	if !w.forever {
 		if w.timeout, err = fromWireTimeout(req.GetTimeout()); err != nil {
@@ -60,7 +62,12 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 	}
 	defer sv.release(in)
 	r := in.record()
+	if w.interrupted {
+		w.lifetime = timeLeft(&r)
+	}
 	switch {
+	case w.interrupted && !r.Interrupted:
+		return false, nil
 	case r.State == types.StateRunning && in.alive():
 		return false, sv.extend(ctx, in, w)
 	case r.State != types.StatePaused:
@@ -140,7 +147,9 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 		return err
 	}
 	r := in.record()
-	r.EndAt, r.Timeout = w.end(now()), w.timeout
+	if r.EndAt = w.end(now()); !w.interrupted {
+		r.Timeout = w.timeout
+	}
 	if w.autoPause != nil {
 		r.AutoPause = *w.autoPause
 	}
@@ -165,6 +174,9 @@ func (sv *saver) cleanUpGuest(ctx context.Context, in *instance) error {
 
 // readmit allocates resources for a paused sandbox and marks it as resuming. It evicts warm sandboxes if necessary.
 func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) error {
+	if err := sv.checkNotEvacuating(); err != nil {
+		return err
+	}
 	if err := sv.checkMemory(); err != nil && r.AwaitsMemory() {
 		return err
 	}
@@ -187,12 +199,18 @@ func (sv *saver) restore(ctx context.Context, in *instance) error {
 	return sv.guests.start(ctx, in, false, func(ctx context.Context, g *guestConn) error { return sv.guests.initGuest(ctx, in, g) })
 }
 
-// putRestored commits a restore. The guest becomes authoritative, and the checkpoint is deleted.
+// putRestored commits a restore. The guest becomes authoritative, and the checkpoint becomes its recovery point.
 func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record, change string) error {
 	if !in.alive() {
 		return errdefs.Unavailablef("sandbox %s exited during startup", in.id)
 	}
-	old, at := r.Checkpoint, now()
+	at := now()
+	if r.Checkpoint != "" {
+		r.RecoveryPoint, r.NeedsPoint = r.PausePoint(), false
+		if change == "rolled_back" {
+			r.RecoveryPoint.At = at
+		}
+	}
 	r.State, r.Checkpoint, r.Deadline, r.RollingBack, r.Guarded = types.StateRunning, "", time.Time{}, false, false
 	r.PausedAt, r.PausedKind, r.PausedBytes, r.Reason = time.Time{}, "", 0, ""
 	if change == "resumed" {
@@ -205,7 +223,7 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 	}
 	in.resetBackoff()
 	in.setExpireNow(false)
-	sv.dropLater(old)
+	in.restartPoints(at)
 	return nil
 }
 

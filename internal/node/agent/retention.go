@@ -22,7 +22,7 @@ func (rg *registry) observeSandboxes(at time.Time) []reconcile.SandboxState {
 	rg.mu.RUnlock()
 	out := make([]reconcile.SandboxState, 0, len(current)+1)
 	for _, in := range current {
-		if b := in.observe(rg.cfg.IdleCPUPercent); b.State.Ended() && !b.Busy {
+		if b := in.observe(rg.cfg.IdleCPUPercent); b.State.Ended() && !b.Recoverable && !b.Busy {
 			rg.retire(endedInstance{in, b.EndedAt})
 		} else {
 			out = append(out, b)

@@ -274,6 +274,9 @@ func (n *node) verify() {
 	owned := map[string]bool{}
 	for _, r := range recs {
 		sum = sum.Add(r.Held())
+		if r.RecoveryPoint.Exists() {
+			owned[r.RecoveryPoint.Checkpoint] = true
+		}
 		switch {
 		case r.State == types.StatePaused:
 			owned[r.Checkpoint] = true
@@ -314,7 +317,7 @@ func (n *node) verify() {
 	}
 }
 
-// pauses returns the checkpoints that sandboxes are paused in.
+// pauses returns the checkpoints that sandboxes are paused in, and their recovery points.
 func (n *node) pauses() (ids []string) {
 	for _, m := range n.saves.List() {
 		if m.Pause {

@@ -51,7 +51,7 @@ func (a *Agent) observe(at time.Time) *reconcile.State {
 	c := &a.cfg
 	s := &reconcile.State{
 		ServerEnforcesUntil: a.serverEnforcesUntil(),
-		Free:                l.Capacity.Sub(l.Allocated.Resources), Acknowledged: a.acked.Load(), Cordoned: a.cordoned.Load(), Waiting: waiting + a.pools.Waiting(),
+		Free:                l.Capacity.Sub(l.Allocated.Resources), Acknowledged: a.acked.Load(), Cordoned: a.cordoned.Load() || a.evacuating(), Waiting: waiting + a.pools.Waiting(),
 		MaxFilling: max(1, runtime.GOMAXPROCS(0)/2), WarmBudget: l.Capacity.MemoryBytes / 2,
 		WarmMin: c.WarmMin, WarmMax: c.WarmMax, WarmKeep: c.WarmKeep, WarmIdle: c.WarmIdle, Retention: c.Retention,
 	}
@@ -74,7 +74,7 @@ func (in *instance) observe(idleCPU float64) reconcile.SandboxState {
 	r := &in.rec
 	return reconcile.SandboxState{
 		ID: in.id, State: r.State, Busy: len(in.op) > 0, Warm: r.Warm, Ready: r.Ready, Build: r.BuildID != "",
-		AutoPause: r.AutoPause, NeedsCleanup: in.dirty, Resident: in.resident != nil,
+		AutoPause: r.AutoPause, Recoverable: r.Recoverable(), NeedsCleanup: in.dirty, Resident: in.resident != nil,
 		ExpireNow: in.expireNow, Idle: r.IdleTimeout, Open: len(in.conns) > 0 || in.isActiveLocked(idleCPU), Timeout: r.Timeout, UsedAt: in.usedAt,
 		Deadline: r.Deadline, EndAt: r.EndAt, EndedAt: r.EndedAt, RetryAt: in.retryAt, Sequence: r.Last.Sequence,
 	}
@@ -141,6 +141,8 @@ func (a *Agent) reconcileSandbox(ctx context.Context, in *instance, kind reconci
 	}
 	r := in.record()
 	switch {
+	case r.Recoverable() && kind == reconcile.ActionExpire:
+		return a.expirePoint(ctx, in)
 	case r.State.Ended():
 		return nil
 	case kind == reconcile.ActionExpire:

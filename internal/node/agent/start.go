@@ -227,7 +227,8 @@ func (a *Agent) died(ctx context.Context, in *instance, incarnation int, x engin
 		}
 	default:
 		a.log.WarnContext(ctx, "sandbox exited unexpectedly", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
-		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateFailed, Reason: reason, Type: "failed"}))
+		again := r.RecoversAutomatically() && now().Sub(r.RecoveredAt) > minRecoveryGap
+		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateFailed, Reason: reason, Type: "failed", Recover: again}))
 	}
 }
 
@@ -274,8 +275,8 @@ func (gs *guests) clear(ctx context.Context, in *instance) error {
 func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) error {
 	ctx = context.WithoutCancel(ctx)
 	r := in.record()
-	if r.State == types.StateStopping {
-		e = r.Ending // decided earlier
+	if r.State == types.StateStopping && (r.Ending.State == types.StateDeleted || e.State != types.StateDeleted) {
+		e = r.Ending // decided earlier; only a kill overrides a loss
 	} else {
 		r.State, r.Ending = types.StateStopping, e
 		r.Generation++
@@ -290,6 +291,12 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 	gs.releaseLocks(ctx, &r)
 	if err := gs.dropPauseCheckpoint(&r); err != nil {
 		return err
+	}
+	if err := gs.checkPoint(ctx, &r, e.State); err != nil {
+		return err
+	}
+	if e.Recover && r.RecoveryPoint.Exists() {
+		return gs.returnToPoint(ctx, in, r, e.Reason, true)
 	}
 	r.State, r.Reason, r.EndedAt, r.Deadline, r.RollingBack = e.State, e.Reason, now(), time.Time{}, false
 	r.Generation++
@@ -347,10 +354,11 @@ func (gs *guests) halt(ctx context.Context, in *instance) error {
 	return nil
 }
 
-// markLost stops a sandbox and marks it as lost.
+// markLost stops a sandbox whose guest is gone. It returns to its recovery point if it does so automatically, and is otherwise lost.
 func (gs *guests) markLost(ctx context.Context, in *instance, reason string) error {
 	gs.log.WarnContext(ctx, "sandbox lost", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
-	return gs.stop(ctx, in, journal.Ending{State: types.StateLost, Reason: reason, Type: "lost"})
+	r := in.record()
+	return gs.stop(ctx, in, journal.Ending{State: types.StateLost, Reason: reason, Type: "lost", Recover: r.RecoversAutomatically()})
 }
 
 // adopt takes over a running sandbox after a restart.
@@ -359,9 +367,6 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 		return gs.markLost(ctx, in, fmt.Sprintf("the sandbox's network was missing after the node restarted: %v", err))
 	}
 	r := in.record()
-	if len(r.Volumes) > 0 { // the last process may have exited during a backup
-		_ = gs.engine.Thaw(ctx, in.id) // the ping below shows a failure
-	}
 	line := journal.Line{Time: now(), Level: "info", Message: "sandbox adopted after a restart of the node"}
 	if g, err := gs.pingGuest(ctx, in, adoptTimeout, adoptTimeout); err != nil {
 		// It may only be busy, and it belongs to a user, so keep it.

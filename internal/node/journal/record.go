@@ -34,6 +34,10 @@ type Record struct {
 	WasPaused bool `json:"rests,omitempty"`
 	// Guarded means that a paused sandbox can be recovered on another node, so resuming it here needs the server's permission.
 	Guarded bool `json:"guarded,omitempty"`
+	// NeedsPoint means that a live move has left the sandbox's recovery point behind, so the node saves another.
+	NeedsPoint bool `json:"needs_point,omitempty"`
+	// GuestLost means that a received sandbox comes from its recovery point, and is lost once it arrives.
+	GuestLost bool `json:"guest_lost,omitempty"`
 	// Deadline is when a pause or resume times out, or when the server is reminded of a migrating sandbox.
 	Deadline time.Time `json:"deadline,omitzero"`
 	// Clock is the clock that EndAt and Deadline refer to. It is zero if unknown.
@@ -84,6 +88,8 @@ type Ending struct {
 	Reason string             `json:"reason,omitempty"`
 	// Type is the type of the change that reports it.
 	Type string `json:"type,omitempty"`
+	// Recover means that the sandbox returns to its recovery point instead, if it has one.
+	Recover bool `json:"recover,omitempty"`
 }
 
 // Line is one lifecycle event in a sandbox's log.
@@ -104,6 +110,11 @@ type Mark struct {
 func (r *Record) Append(l Line) {
 	from := max(0, len(r.Lines)+1-maxLines)
 	r.Lines = append(append(make([]Line, 0, len(r.Lines)+1-from), r.Lines[from:]...), l)
+}
+
+// Owns reports whether a checkpoint is the sandbox's pause checkpoint or its recovery point.
+func (r *Record) Owns(checkpoint string) bool {
+	return r.Checkpoint == checkpoint || r.RecoveryPoint.Checkpoint == checkpoint
 }
 
 // Inactive reports whether a sandbox needs neither CPU nor memory: it is paused, or is migrating or stopping from the paused state.

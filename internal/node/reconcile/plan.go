@@ -74,6 +74,8 @@ type SandboxState struct {
 	AutoPause bool
 	// NeedsCleanup means that it is paused or migrating, and its guest or network may need cleanup.
 	NeedsCleanup bool
+	// Recoverable means that it is lost or has failed, and still has a recovery point.
+	Recoverable bool
 	// Resident means that it is paused and its guest stays frozen in RAM until RetryAt.
 	Resident bool
 	// Deadline is when the server is reminded of a migrating sandbox.
@@ -107,7 +109,7 @@ type ActionKind string
 
 // The actions.
 const (
-	// ActionExpire stops an expired sandbox.
+	// ActionExpire stops an expired sandbox, or deletes a lost one whose recovery point has expired.
 	ActionExpire ActionKind = "expire"
 	// ActionPause pauses an expired sandbox.
 	ActionPause ActionKind = "pause"
@@ -169,6 +171,10 @@ func (p *planner) do(kind ActionKind, id types.SandboxID) {
 func (p *planner) sandbox(b *SandboxState) {
 	switch {
 	case b.Busy:
+	case b.Recoverable:
+		if p.due(b.EndedAt.Add(types.RecoveryPeriod)) && p.due(b.RetryAt) {
+			p.do(ActionExpire, b.ID)
+		}
 	case b.State.Ended():
 		if b.Sequence <= p.state.Acknowledged && p.due(b.EndedAt.Add(p.state.Retention)) {
 			p.do(ActionForget, b.ID)

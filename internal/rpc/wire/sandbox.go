@@ -56,6 +56,8 @@ func SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, erro
 		AgentToken: w.GetAgentToken(), Project: types.ParseProject(Intern(w.GetProject())),
 		Volumes: MountsFromWire(w.GetVolumes()), Address: w.GetNetworkAddress(), Engine: types.Engine(Intern(w.GetEngine())),
 		EngineVersion: Intern(w.GetEngineVersion()), Egress: EgressFromWire(w.GetEgress()), Resumes: w.GetResumes(),
+		RecoveryPoint: recoveryPointFromWire(w.GetRecoveryPoint()), Interrupted: w.GetInterrupted(),
+		RecoveredAt: TimeFromWire(w.GetRecoveredAt()), RecoveredFrom: TimeFromWire(w.GetRecoveredFrom()),
 	}, nil
 }
 
@@ -73,5 +75,18 @@ func SandboxToWire(s *types.Sandbox) *agentv1.Sandbox {
 		FirstTimeout: DurationToWire(s.FirstTimeout), Ports: PortsToWire(s.Ports), AgentToken: s.AgentToken, Project: string(s.Project),
 		Volumes: MountsToWire(s.Volumes), NetworkAddress: s.Address, Engine: string(s.Engine), EngineVersion: s.EngineVersion,
 		Egress: EgressToWire(s.Egress), Resumes: s.Resumes,
+		RecoveryPoint: recoveryPointToWire(s.RecoveryPoint), Interrupted: s.Interrupted,
+		RecoveredAt: TimeToWire(s.RecoveredAt), RecoveredFrom: TimeToWire(s.RecoveredFrom),
 	}
+}
+
+func recoveryPointFromWire(w *agentv1.RecoveryPoint) types.RecoveryPoint {
+	return types.RecoveryPoint{Checkpoint: w.GetCheckpointId(), At: TimeFromWire(w.GetAt()), Kind: kindFromWire(w.GetKind()), Bytes: w.GetBytes()}
+}
+
+func recoveryPointToWire(p types.RecoveryPoint) *agentv1.RecoveryPoint {
+	if !p.Exists() {
+		return nil
+	}
+	return &agentv1.RecoveryPoint{CheckpointId: p.Checkpoint, At: TimeToWire(p.At), Kind: SavedKindToWire(p.Kind), Bytes: p.Bytes}
 }

@@ -25,6 +25,62 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Evacuation is how far a node's evacuation has come.
+type Evacuation int32
+
+const (
+	Evacuation_EVACUATION_UNSPECIFIED Evacuation = 0
+	// The host reboots. The node starts nothing, and its sandboxes wait for it.
+	Evacuation_EVACUATION_REBOOTING Evacuation = 1
+	// The server should move the node's sandboxes and snapshots elsewhere.
+	Evacuation_EVACUATION_LEAVING Evacuation = 2
+	// Nothing would be lost with the node.
+	Evacuation_EVACUATION_COMPLETE Evacuation = 3
+)
+
+// Enum value maps for Evacuation.
+var (
+	Evacuation_name = map[int32]string{
+		0: "EVACUATION_UNSPECIFIED",
+		1: "EVACUATION_REBOOTING",
+		2: "EVACUATION_LEAVING",
+		3: "EVACUATION_COMPLETE",
+	}
+	Evacuation_value = map[string]int32{
+		"EVACUATION_UNSPECIFIED": 0,
+		"EVACUATION_REBOOTING":   1,
+		"EVACUATION_LEAVING":     2,
+		"EVACUATION_COMPLETE":    3,
+	}
+)
+
+func (x Evacuation) Enum() *Evacuation {
+	p := new(Evacuation)
+	*p = x
+	return p
+}
+
+func (x Evacuation) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Evacuation) Descriptor() protoreflect.EnumDescriptor {
+	return file_agent_v1_agent_proto_enumTypes[0].Descriptor()
+}
+
+func (Evacuation) Type() protoreflect.EnumType {
+	return &file_agent_v1_agent_proto_enumTypes[0]
+}
+
+func (x Evacuation) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Evacuation.Descriptor instead.
+func (Evacuation) EnumDescriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{0}
+}
+
 // CheckpointKind selects what a checkpoint saves.
 type CheckpointKind int32
 
@@ -61,11 +117,11 @@ func (x CheckpointKind) String() string {
 }
 
 func (CheckpointKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_agent_v1_agent_proto_enumTypes[0].Descriptor()
+	return file_agent_v1_agent_proto_enumTypes[1].Descriptor()
 }
 
 func (CheckpointKind) Type() protoreflect.EnumType {
-	return &file_agent_v1_agent_proto_enumTypes[0]
+	return &file_agent_v1_agent_proto_enumTypes[1]
 }
 
 func (x CheckpointKind) Number() protoreflect.EnumNumber {
@@ -74,7 +130,7 @@ func (x CheckpointKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CheckpointKind.Descriptor instead.
 func (CheckpointKind) EnumDescriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{0}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{1}
 }
 
 type State int32
@@ -137,11 +193,11 @@ func (x State) String() string {
 }
 
 func (State) Descriptor() protoreflect.EnumDescriptor {
-	return file_agent_v1_agent_proto_enumTypes[1].Descriptor()
+	return file_agent_v1_agent_proto_enumTypes[2].Descriptor()
 }
 
 func (State) Type() protoreflect.EnumType {
-	return &file_agent_v1_agent_proto_enumTypes[1]
+	return &file_agent_v1_agent_proto_enumTypes[2]
 }
 
 func (x State) Number() protoreflect.EnumNumber {
@@ -150,7 +206,7 @@ func (x State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use State.Descriptor instead.
 func (State) EnumDescriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{1}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{2}
 }
 
 type BuildState int32
@@ -189,11 +245,11 @@ func (x BuildState) String() string {
 }
 
 func (BuildState) Descriptor() protoreflect.EnumDescriptor {
-	return file_agent_v1_agent_proto_enumTypes[2].Descriptor()
+	return file_agent_v1_agent_proto_enumTypes[3].Descriptor()
 }
 
 func (BuildState) Type() protoreflect.EnumType {
-	return &file_agent_v1_agent_proto_enumTypes[2]
+	return &file_agent_v1_agent_proto_enumTypes[3]
 }
 
 func (x BuildState) Number() protoreflect.EnumNumber {
@@ -202,7 +258,7 @@ func (x BuildState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BuildState.Descriptor instead.
 func (BuildState) EnumDescriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{2}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{3}
 }
 
 type ListConnectionsRequest struct {
@@ -2555,7 +2611,9 @@ type ReceiveRequest struct {
 	// The sandbox's generation on this node, higher than any earlier one.
 	Generation int64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	// As in StoreRequest.
-	Keys          map[string][]byte `protobuf:"bytes,6,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Keys map[string][]byte `protobuf:"bytes,6,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Set if checkpoint_id is the recovery point of a sandbox whose guest is dead. It replaces the older settings in the replica.
+	Lost          *Sandbox `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2628,6 +2686,13 @@ func (x *ReceiveRequest) GetGeneration() int64 {
 func (x *ReceiveRequest) GetKeys() map[string][]byte {
 	if x != nil {
 		return x.Keys
+	}
+	return nil
+}
+
+func (x *ReceiveRequest) GetLost() *Sandbox {
+	if x != nil {
+		return x.Lost
 	}
 	return nil
 }
@@ -3017,6 +3082,280 @@ func (x *ForgetResponse) GetLoad() *Load {
 	return nil
 }
 
+type RecoverSandboxRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverSandboxRequest) Reset() {
+	*x = RecoverSandboxRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverSandboxRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverSandboxRequest) ProtoMessage() {}
+
+func (x *RecoverSandboxRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverSandboxRequest.ProtoReflect.Descriptor instead.
+func (*RecoverSandboxRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *RecoverSandboxRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RecoverSandboxResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverSandboxResponse) Reset() {
+	*x = RecoverSandboxResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverSandboxResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverSandboxResponse) ProtoMessage() {}
+
+func (x *RecoverSandboxResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverSandboxResponse.ProtoReflect.Descriptor instead.
+func (*RecoverSandboxResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *RecoverSandboxResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
+type EvacuateRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Deadline *durationpb.Duration   `protobuf:"bytes,1,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// End the evacuation instead.
+	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EvacuateRequest) Reset() {
+	*x = EvacuateRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EvacuateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EvacuateRequest) ProtoMessage() {}
+
+func (x *EvacuateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EvacuateRequest.ProtoReflect.Descriptor instead.
+func (*EvacuateRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *EvacuateRequest) GetDeadline() *durationpb.Duration {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+func (x *EvacuateRequest) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+type EvacuateResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sandboxes that are stored on another node or in the bucket.
+	SandboxIds []string `protobuf:"bytes,1,rep,name=sandbox_ids,json=sandboxIds,proto3" json:"sandbox_ids,omitempty"`
+	// The VMs that were shut down.
+	VmIds []string `protobuf:"bytes,2,rep,name=vm_ids,json=vmIds,proto3" json:"vm_ids,omitempty"`
+	// What only this node has.
+	Remaining     []*Remaining `protobuf:"bytes,3,rep,name=remaining,proto3" json:"remaining,omitempty"`
+	Load          *Load        `protobuf:"bytes,4,opt,name=load,proto3" json:"load,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EvacuateResponse) Reset() {
+	*x = EvacuateResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EvacuateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EvacuateResponse) ProtoMessage() {}
+
+func (x *EvacuateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EvacuateResponse.ProtoReflect.Descriptor instead.
+func (*EvacuateResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *EvacuateResponse) GetSandboxIds() []string {
+	if x != nil {
+		return x.SandboxIds
+	}
+	return nil
+}
+
+func (x *EvacuateResponse) GetVmIds() []string {
+	if x != nil {
+		return x.VmIds
+	}
+	return nil
+}
+
+func (x *EvacuateResponse) GetRemaining() []*Remaining {
+	if x != nil {
+		return x.Remaining
+	}
+	return nil
+}
+
+func (x *EvacuateResponse) GetLoad() *Load {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+// Remaining is something that an evacuation has left on its node.
+type Remaining struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "sandbox", "snapshot", "vm" or "volume".
+	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Remaining) Reset() {
+	*x = Remaining{}
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remaining) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remaining) ProtoMessage() {}
+
+func (x *Remaining) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remaining.ProtoReflect.Descriptor instead.
+func (*Remaining) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *Remaining) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Remaining) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Remaining) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type GuardRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3028,7 +3367,7 @@ type GuardRequest struct {
 
 func (x *GuardRequest) Reset() {
 	*x = GuardRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3040,7 +3379,7 @@ func (x *GuardRequest) String() string {
 func (*GuardRequest) ProtoMessage() {}
 
 func (x *GuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3053,7 +3392,7 @@ func (x *GuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardRequest.ProtoReflect.Descriptor instead.
 func (*GuardRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GuardRequest) GetId() string {
@@ -3085,7 +3424,7 @@ type GuardResponse struct {
 
 func (x *GuardResponse) Reset() {
 	*x = GuardResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3436,7 @@ func (x *GuardResponse) String() string {
 func (*GuardResponse) ProtoMessage() {}
 
 func (x *GuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3449,7 @@ func (x *GuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardResponse.ProtoReflect.Descriptor instead.
 func (*GuardResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 // Checkpoint is the saved state of a sandbox at one point in time.
@@ -3138,7 +3477,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3489,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3502,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -3250,7 +3589,7 @@ type GuestSettings struct {
 
 func (x *GuestSettings) Reset() {
 	*x = GuestSettings{}
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3601,7 @@ func (x *GuestSettings) String() string {
 func (*GuestSettings) ProtoMessage() {}
 
 func (x *GuestSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3614,7 @@ func (x *GuestSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSettings.ProtoReflect.Descriptor instead.
 func (*GuestSettings) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GuestSettings) GetEnv() map[string]string {
@@ -3314,7 +3653,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3665,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3678,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PauseRequest) GetId() string {
@@ -3380,7 +3719,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3731,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3744,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PauseResponse) GetSandbox() *Sandbox {
@@ -3434,14 +3773,16 @@ type ResumeRequest struct {
 	// If set, changes whether the timeout pauses or kills the sandbox.
 	AutoPause *bool `protobuf:"varint,5,opt,name=auto_pause,json=autoPause,proto3,oneof" json:"auto_pause,omitempty"`
 	// The server has ensured that the sandbox is not being recovered elsewhere. Without it, a guarded sandbox gives UNAVAILABLE.
-	Permitted     bool `protobuf:"varint,6,opt,name=permitted,proto3" json:"permitted,omitempty"`
+	Permitted bool `protobuf:"varint,6,opt,name=permitted,proto3" json:"permitted,omitempty"`
+	// Resume the sandbox only if it is interrupted, with the time that it had left. timeout is ignored.
+	Interrupted   bool `protobuf:"varint,7,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3453,7 +3794,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3466,7 +3807,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ResumeRequest) GetId() string {
@@ -3511,6 +3852,13 @@ func (x *ResumeRequest) GetPermitted() bool {
 	return false
 }
 
+func (x *ResumeRequest) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
 type ResumeResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Sandbox *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
@@ -3523,7 +3871,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3535,7 +3883,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3548,7 +3896,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -3583,7 +3931,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3943,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3956,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -3641,7 +3989,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +4001,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +4014,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -3688,7 +4036,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3700,7 +4048,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3713,7 +4061,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -3747,7 +4095,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +4107,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +4120,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -3800,7 +4148,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3812,7 +4160,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3825,7 +4173,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -3850,7 +4198,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +4210,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +4223,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 type CancelBuildRequest struct {
@@ -3887,7 +4235,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3899,7 +4247,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3912,7 +4260,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -3930,7 +4278,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3942,7 +4290,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3955,7 +4303,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 type PutFileRequest struct {
@@ -3973,7 +4321,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4333,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4346,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -4040,7 +4388,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4052,7 +4400,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4065,7 +4413,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -4107,7 +4455,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4467,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4480,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -4234,7 +4582,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4246,7 +4594,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4259,7 +4607,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 // ImageConfig is an image's configuration, except GuestSettings.
@@ -4276,7 +4624,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4636,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4649,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -4344,7 +4692,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4704,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4717,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -4400,7 +4748,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4412,7 +4760,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4425,7 +4773,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -4474,7 +4822,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4486,7 +4834,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +4847,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -4580,14 +4928,21 @@ type Sandbox struct {
 	// Its outbound rules. If they are set, allow_internet is false, so that a node that ignores them blocks all traffic.
 	Egress *EgressRules `protobuf:"bytes,35,opt,name=egress,proto3" json:"egress,omitempty"`
 	// How often it was resumed.
-	Resumes       int64 `protobuf:"varint,36,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	Resumes int64 `protobuf:"varint,36,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	// The state to which it can return if its guest is lost. A paused sandbox has none.
+	RecoveryPoint *RecoveryPoint `protobuf:"bytes,40,opt,name=recovery_point,json=recoveryPoint,proto3" json:"recovery_point,omitempty"`
+	// When it last returned to a recovery point, and the time of that point.
+	RecoveredAt   *timestamppb.Timestamp `protobuf:"bytes,41,opt,name=recovered_at,json=recoveredAt,proto3" json:"recovered_at,omitempty"`
+	RecoveredFrom *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=recovered_from,json=recoveredFrom,proto3" json:"recovered_from,omitempty"`
+	// The shutdown or the failure of its host has paused it, and the server should resume it.
+	Interrupted   bool `protobuf:"varint,43,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4954,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4967,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Sandbox) GetId() string {
@@ -4867,6 +5222,103 @@ func (x *Sandbox) GetResumes() int64 {
 	return 0
 }
 
+func (x *Sandbox) GetRecoveryPoint() *RecoveryPoint {
+	if x != nil {
+		return x.RecoveryPoint
+	}
+	return nil
+}
+
+func (x *Sandbox) GetRecoveredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RecoveredAt
+	}
+	return nil
+}
+
+func (x *Sandbox) GetRecoveredFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RecoveredFrom
+	}
+	return nil
+}
+
+func (x *Sandbox) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
+// RecoveryPoint is the last saved state of a sandbox that has run since.
+type RecoveryPoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CheckpointId  string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"`
+	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	Kind          CheckpointKind         `protobuf:"varint,3,opt,name=kind,proto3,enum=agent.v1.CheckpointKind" json:"kind,omitempty"`
+	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryPoint) Reset() {
+	*x = RecoveryPoint{}
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryPoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryPoint) ProtoMessage() {}
+
+func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
+func (*RecoveryPoint) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *RecoveryPoint) GetCheckpointId() string {
+	if x != nil {
+		return x.CheckpointId
+	}
+	return ""
+}
+
+func (x *RecoveryPoint) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RecoveryPoint) GetKind() CheckpointKind {
+	if x != nil {
+		return x.Kind
+	}
+	return CheckpointKind_CHECKPOINT_KIND_UNSPECIFIED
+}
+
+func (x *RecoveryPoint) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // EgressRules are outbound rules, as types.EgressRules defines them.
 type EgressRules struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -4884,7 +5336,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5348,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +5361,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -4976,7 +5428,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4988,7 +5440,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5001,7 +5453,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -5073,7 +5525,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5085,7 +5537,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5098,7 +5550,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -5293,7 +5745,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5757,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5770,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -5344,7 +5796,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5356,7 +5808,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5369,7 +5821,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetRequest) GetId() string {
@@ -5388,7 +5840,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5852,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5865,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -5437,7 +5889,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5449,7 +5901,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5462,7 +5914,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *KillRequest) GetId() string {
@@ -5501,7 +5953,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +5965,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5526,7 +5978,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 type SetTimeoutRequest struct {
@@ -5544,7 +5996,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5556,7 +6008,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5569,7 +6021,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -5609,7 +6061,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5621,7 +6073,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5634,7 +6086,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -5654,7 +6106,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5666,7 +6118,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5679,7 +6131,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -5705,7 +6157,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +6169,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +6182,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -5751,7 +6203,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +6215,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +6228,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -5802,7 +6254,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +6266,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +6279,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -5848,7 +6300,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +6312,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,7 +6325,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -5898,7 +6350,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6362,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6375,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 type EgressLogRequest struct {
@@ -5938,7 +6390,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5950,7 +6402,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5963,7 +6415,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -6008,7 +6460,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6020,7 +6472,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6033,7 +6485,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -6129,7 +6581,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6593,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6606,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -6175,7 +6627,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6187,7 +6639,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6200,7 +6652,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -6241,7 +6693,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6253,7 +6705,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6266,7 +6718,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -6334,7 +6786,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6346,7 +6798,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6811,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -6380,7 +6832,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6844,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6857,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -6443,7 +6895,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6455,7 +6907,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6468,7 +6920,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -6515,7 +6967,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6527,7 +6979,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6540,7 +6992,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -6598,7 +7050,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +7062,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +7075,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -6794,7 +7246,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +7258,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +7271,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BuildStep) GetType() string {
@@ -6859,7 +7311,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6871,7 +7323,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6884,7 +7336,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -6907,7 +7359,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6919,7 +7371,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6932,7 +7384,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -6997,7 +7449,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7009,7 +7461,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7022,7 +7474,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -7154,7 +7606,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7166,7 +7618,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7179,7 +7631,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -7204,7 +7656,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7216,7 +7668,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7229,7 +7681,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 type ListTemplateImagesRequest struct {
@@ -7240,7 +7692,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7704,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7717,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 type ListTemplateImagesResponse struct {
@@ -7277,7 +7729,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7741,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7754,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -7323,7 +7775,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7335,7 +7787,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7348,7 +7800,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -7373,7 +7825,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7385,7 +7837,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7398,7 +7850,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 type ListUnusedImagesResponse struct {
@@ -7411,7 +7863,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7875,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7888,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -7463,7 +7915,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7475,7 +7927,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7488,7 +7940,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -7537,7 +7989,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +8001,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +8014,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -7592,7 +8044,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7604,7 +8056,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7617,7 +8069,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -7649,7 +8101,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7661,7 +8113,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +8126,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 type ListImageCopiesRequest struct {
@@ -7685,7 +8137,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7697,7 +8149,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7710,7 +8162,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 type ListImageCopiesResponse struct {
@@ -7723,7 +8175,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7735,7 +8187,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7748,7 +8200,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -7767,7 +8219,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +8231,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +8244,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -7810,7 +8262,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7822,7 +8274,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7835,7 +8287,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 type Load struct {
@@ -7855,13 +8307,14 @@ type Load struct {
 	LowDisk bool `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
 	// Nodes before 0.4 send none.
 	Problems      []*HostProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
+	Evacuation    Evacuation     `protobuf:"varint,20,opt,name=evacuation,proto3,enum=agent.v1.Evacuation" json:"evacuation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7873,7 +8326,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7886,7 +8339,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -7966,6 +8419,13 @@ func (x *Load) GetProblems() []*HostProblem {
 	return nil
 }
 
+func (x *Load) GetEvacuation() Evacuation {
+	if x != nil {
+		return x.Evacuation
+	}
+	return Evacuation_EVACUATION_UNSPECIFIED
+}
+
 // HostProblem is a condition of a node's host that impairs its sandboxes.
 type HostProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7979,7 +8439,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7991,7 +8451,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8004,7 +8464,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -8219,7 +8679,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05heirs\x18\x04 \x03(\tR\x05heirs\"^\n" +
 	"\x0eDepartResponse\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12\"\n" +
-	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xae\x02\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xd5\x02\n" +
 	"\x0eReceiveRequest\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12$\n" +
@@ -8228,7 +8688,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x05 \x01(\x03R\n" +
 	"generation\x126\n" +
-	"\x04keys\x18\x06 \x03(\v2\".agent.v1.ReceiveRequest.KeysEntryR\x04keys\x1a7\n" +
+	"\x04keys\x18\x06 \x03(\v2\".agent.v1.ReceiveRequest.KeysEntryR\x04keys\x12%\n" +
+	"\x04lost\x18\n" +
+	" \x01(\v2\x11.agent.v1.SandboxR\x04lost\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x01\n" +
@@ -8259,7 +8721,24 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05below\x18\x02 \x01(\x03R\x05below\x12\x18\n" +
 	"\areplica\x18\x03 \x01(\tR\areplica\"4\n" +
 	"\x0eForgetResponse\x12\"\n" +
-	"\x04load\x18\x01 \x01(\v2\x0e.agent.v1.LoadR\x04load\"X\n" +
+	"\x04load\x18\x01 \x01(\v2\x0e.agent.v1.LoadR\x04load\"'\n" +
+	"\x15RecoverSandboxRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"E\n" +
+	"\x16RecoverSandboxResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"`\n" +
+	"\x0fEvacuateRequest\x125\n" +
+	"\bdeadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12\x16\n" +
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"\xa1\x01\n" +
+	"\x10EvacuateResponse\x12\x1f\n" +
+	"\vsandbox_ids\x18\x01 \x03(\tR\n" +
+	"sandboxIds\x12\x15\n" +
+	"\x06vm_ids\x18\x02 \x03(\tR\x05vmIds\x121\n" +
+	"\tremaining\x18\x03 \x03(\v2\x13.agent.v1.RemainingR\tremaining\x12\"\n" +
+	"\x04load\x18\x04 \x01(\v2\x0e.agent.v1.LoadR\x04load\"G\n" +
+	"\tRemaining\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"X\n" +
 	"\fGuardRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -8298,7 +8777,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\"`\n" +
 	"\rPauseResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\"\n" +
-	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xda\x01\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xfc\x01\n" +
 	"\rResumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1f\n" +
@@ -8307,7 +8786,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x04cold\x18\x04 \x01(\bR\x04cold\x12\"\n" +
 	"\n" +
 	"auto_pause\x18\x05 \x01(\bH\x00R\tautoPause\x88\x01\x01\x12\x1c\n" +
-	"\tpermitted\x18\x06 \x01(\bR\tpermittedB\r\n" +
+	"\tpermitted\x18\x06 \x01(\bR\tpermitted\x12 \n" +
+	"\vinterrupted\x18\a \x01(\bR\vinterruptedB\r\n" +
 	"\v_auto_pause\"{\n" +
 	"\x0eResumeResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\"\n" +
@@ -8386,7 +8866,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tmilli_cpu\x18\x01 \x01(\x03R\bmilliCpu\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xe6\v\n" +
+	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xca\r\n" +
 	"\aSandbox\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1f\n" +
@@ -8432,10 +8912,19 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06engine\x18! \x01(\tR\x06engine\x12%\n" +
 	"\x0eengine_version\x18\" \x01(\tR\rengineVersion\x12-\n" +
 	"\x06egress\x18# \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12\x18\n" +
-	"\aresumes\x18$ \x01(\x03R\aresumes\x1a;\n" +
+	"\aresumes\x18$ \x01(\x03R\aresumes\x12>\n" +
+	"\x0erecovery_point\x18( \x01(\v2\x17.agent.v1.RecoveryPointR\rrecoveryPoint\x12=\n" +
+	"\frecovered_at\x18) \x01(\v2\x1a.google.protobuf.TimestampR\vrecoveredAt\x12A\n" +
+	"\x0erecovered_from\x18* \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveredFrom\x12 \n" +
+	"\vinterrupted\x18+ \x01(\bR\vinterrupted\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x01\n" +
+	"\rRecoveryPoint\x12#\n" +
+	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
+	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12,\n" +
+	"\x04kind\x18\x03 \x01(\x0e2\x18.agent.v1.CheckpointKindR\x04kind\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xc8\x01\n" +
 	"\vEgressRules\x12\x14\n" +
 	"\x05allow\x18\x01 \x03(\tR\x05allow\x12\x12\n" +
 	"\x04deny\x18\x02 \x03(\tR\x04deny\x12\x1f\n" +
@@ -8691,7 +9180,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\",\n" +
 	"\x16RemoveImageCopyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17RemoveImageCopyResponse\"\x84\x03\n" +
+	"\x17RemoveImageCopyResponse\"\xba\x03\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -8705,11 +9194,20 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\rdisk_pressure\x18\t \x01(\tR\fdiskPressure\x12\x19\n" +
 	"\blow_disk\x18\n" +
 	" \x01(\bR\alowDisk\x121\n" +
-	"\bproblems\x18\v \x03(\v2\x15.agent.v1.HostProblemR\bproblems\"S\n" +
+	"\bproblems\x18\v \x03(\v2\x15.agent.v1.HostProblemR\bproblems\x124\n" +
+	"\n" +
+	"evacuation\x18\x14 \x01(\x0e2\x14.agent.v1.EvacuationR\n" +
+	"evacuation\"S\n" +
 	"\vHostProblem\x12\x14\n" +
 	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06remedy\x18\x03 \x01(\tR\x06remedy*h\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedy*s\n" +
+	"\n" +
+	"Evacuation\x12\x1a\n" +
+	"\x16EVACUATION_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14EVACUATION_REBOOTING\x10\x01\x12\x16\n" +
+	"\x12EVACUATION_LEAVING\x10\x02\x12\x17\n" +
+	"\x13EVACUATION_COMPLETE\x10\x03*h\n" +
 	"\x0eCheckpointKind\x12\x1f\n" +
 	"\x1bCHECKPOINT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CHECKPOINT_KIND_MEMORY\x10\x01\x12\x19\n" +
@@ -8734,7 +9232,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xa7\x19\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xbf\x1a\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -8773,7 +9271,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06Arrive\x12\x17.agent.v1.ArriveRequest\x1a\x18.agent.v1.ArriveResponse\x12;\n" +
 	"\x06Return\x12\x17.agent.v1.ReturnRequest\x1a\x18.agent.v1.ReturnResponse\x12;\n" +
 	"\x06Forget\x12\x17.agent.v1.ForgetRequest\x1a\x18.agent.v1.ForgetResponse\x128\n" +
-	"\x05Guard\x12\x16.agent.v1.GuardRequest\x1a\x17.agent.v1.GuardResponse\x12D\n" +
+	"\x05Guard\x12\x16.agent.v1.GuardRequest\x1a\x17.agent.v1.GuardResponse\x12S\n" +
+	"\x0eRecoverSandbox\x12\x1f.agent.v1.RecoverSandboxRequest\x1a .agent.v1.RecoverSandboxResponse\x12A\n" +
+	"\bEvacuate\x12\x19.agent.v1.EvacuateRequest\x1a\x1a.agent.v1.EvacuateResponse\x12D\n" +
 	"\tPutVolume\x12\x1a.agent.v1.PutVolumeRequest\x1a\x1b.agent.v1.PutVolumeResponse\x12M\n" +
 	"\fRemoveVolume\x12\x1d.agent.v1.RemoveVolumeRequest\x1a\x1e.agent.v1.RemoveVolumeResponse\x12M\n" +
 	"\fResizeVolume\x12\x1d.agent.v1.ResizeVolumeRequest\x1a\x1e.agent.v1.ResizeVolumeResponse\x12P\n" +
@@ -8796,373 +9296,395 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 	return file_agent_v1_agent_proto_rawDescData
 }
 
-var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
+var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_agent_v1_agent_proto_goTypes = []any{
-	(CheckpointKind)(0),                  // 0: agent.v1.CheckpointKind
-	(State)(0),                           // 1: agent.v1.State
-	(BuildState)(0),                      // 2: agent.v1.BuildState
-	(*ListConnectionsRequest)(nil),       // 3: agent.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),      // 4: agent.v1.ListConnectionsResponse
-	(*NodeConnection)(nil),               // 5: agent.v1.NodeConnection
-	(*SetNetworksRequest)(nil),           // 6: agent.v1.SetNetworksRequest
-	(*NetworkLink)(nil),                  // 7: agent.v1.NetworkLink
-	(*NetworkMachine)(nil),               // 8: agent.v1.NetworkMachine
-	(*NetworkOpening)(nil),               // 9: agent.v1.NetworkOpening
-	(*NetworkName)(nil),                  // 10: agent.v1.NetworkName
-	(*SetNetworksResponse)(nil),          // 11: agent.v1.SetNetworksResponse
-	(*NetworkMember)(nil),                // 12: agent.v1.NetworkMember
-	(*NetworkPeer)(nil),                  // 13: agent.v1.NetworkPeer
-	(*Volume)(nil),                       // 14: agent.v1.Volume
-	(*Storage)(nil),                      // 15: agent.v1.Storage
-	(*PutVolumeRequest)(nil),             // 16: agent.v1.PutVolumeRequest
-	(*PutVolumeResponse)(nil),            // 17: agent.v1.PutVolumeResponse
-	(*RemoveVolumeRequest)(nil),          // 18: agent.v1.RemoveVolumeRequest
-	(*RemoveVolumeResponse)(nil),         // 19: agent.v1.RemoveVolumeResponse
-	(*ResizeVolumeRequest)(nil),          // 20: agent.v1.ResizeVolumeRequest
-	(*ResizeVolumeResponse)(nil),         // 21: agent.v1.ResizeVolumeResponse
-	(*ReleaseVolumeRequest)(nil),         // 22: agent.v1.ReleaseVolumeRequest
-	(*ReleaseVolumeResponse)(nil),        // 23: agent.v1.ReleaseVolumeResponse
-	(*ListVolumesRequest)(nil),           // 24: agent.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),          // 25: agent.v1.ListVolumesResponse
-	(*MeasureVolumeRequest)(nil),         // 26: agent.v1.MeasureVolumeRequest
-	(*MeasureVolumeResponse)(nil),        // 27: agent.v1.MeasureVolumeResponse
-	(*ProbeStorageRequest)(nil),          // 28: agent.v1.ProbeStorageRequest
-	(*ProbeStorageResponse)(nil),         // 29: agent.v1.ProbeStorageResponse
-	(*VolumeMount)(nil),                  // 30: agent.v1.VolumeMount
-	(*Peer)(nil),                         // 31: agent.v1.Peer
-	(*FetchRequest)(nil),                 // 32: agent.v1.FetchRequest
-	(*FetchResponse)(nil),                // 33: agent.v1.FetchResponse
-	(*StoreRequest)(nil),                 // 34: agent.v1.StoreRequest
-	(*StoreResponse)(nil),                // 35: agent.v1.StoreResponse
-	(*Parcel)(nil),                       // 36: agent.v1.Parcel
-	(*DepartRequest)(nil),                // 37: agent.v1.DepartRequest
-	(*DepartResponse)(nil),               // 38: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),               // 39: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),              // 40: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),                // 41: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),               // 42: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),                // 43: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),               // 44: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),                // 45: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),               // 46: agent.v1.ForgetResponse
-	(*GuardRequest)(nil),                 // 47: agent.v1.GuardRequest
-	(*GuardResponse)(nil),                // 48: agent.v1.GuardResponse
-	(*Checkpoint)(nil),                   // 49: agent.v1.Checkpoint
-	(*GuestSettings)(nil),                // 50: agent.v1.GuestSettings
-	(*PauseRequest)(nil),                 // 51: agent.v1.PauseRequest
-	(*PauseResponse)(nil),                // 52: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),                // 53: agent.v1.ResumeRequest
-	(*ResumeResponse)(nil),               // 54: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),              // 55: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),             // 56: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),              // 57: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),             // 58: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),      // 59: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil),     // 60: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),           // 61: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),          // 62: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),               // 63: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),              // 64: agent.v1.PutFileResponse
-	(*PushRequest)(nil),                  // 65: agent.v1.PushRequest
-	(*PushResponse)(nil),                 // 66: agent.v1.PushResponse
-	(*ImageConfig)(nil),                  // 67: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),         // 68: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),        // 69: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 70: agent.v1.Resources
-	(*Sandbox)(nil),                      // 71: agent.v1.Sandbox
-	(*EgressRules)(nil),                  // 72: agent.v1.EgressRules
-	(*Ports)(nil),                        // 73: agent.v1.Ports
-	(*CreateRequest)(nil),                // 74: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 75: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 76: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 77: agent.v1.GetResponse
-	(*KillRequest)(nil),                  // 78: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 79: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 80: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 81: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 82: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 83: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 84: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 85: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 86: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 87: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 88: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 89: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 90: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 91: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 92: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 93: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 94: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 95: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 96: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 97: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 98: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 99: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 100: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 101: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 102: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 103: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 104: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 105: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 106: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 107: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 108: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 109: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 110: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 111: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 112: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 113: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 114: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 115: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 116: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 117: agent.v1.Load
-	(*HostProblem)(nil),                  // 118: agent.v1.HostProblem
-	nil,                                  // 119: agent.v1.Storage.ParametersEntry
-	nil,                                  // 120: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 121: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 122: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 123: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 124: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 125: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 126: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 127: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 128: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 129: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 130: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 131: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 132: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 133: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 134: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 135: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 136: google.protobuf.Duration
+	(Evacuation)(0),                      // 0: agent.v1.Evacuation
+	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
+	(State)(0),                           // 2: agent.v1.State
+	(BuildState)(0),                      // 3: agent.v1.BuildState
+	(*ListConnectionsRequest)(nil),       // 4: agent.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),      // 5: agent.v1.ListConnectionsResponse
+	(*NodeConnection)(nil),               // 6: agent.v1.NodeConnection
+	(*SetNetworksRequest)(nil),           // 7: agent.v1.SetNetworksRequest
+	(*NetworkLink)(nil),                  // 8: agent.v1.NetworkLink
+	(*NetworkMachine)(nil),               // 9: agent.v1.NetworkMachine
+	(*NetworkOpening)(nil),               // 10: agent.v1.NetworkOpening
+	(*NetworkName)(nil),                  // 11: agent.v1.NetworkName
+	(*SetNetworksResponse)(nil),          // 12: agent.v1.SetNetworksResponse
+	(*NetworkMember)(nil),                // 13: agent.v1.NetworkMember
+	(*NetworkPeer)(nil),                  // 14: agent.v1.NetworkPeer
+	(*Volume)(nil),                       // 15: agent.v1.Volume
+	(*Storage)(nil),                      // 16: agent.v1.Storage
+	(*PutVolumeRequest)(nil),             // 17: agent.v1.PutVolumeRequest
+	(*PutVolumeResponse)(nil),            // 18: agent.v1.PutVolumeResponse
+	(*RemoveVolumeRequest)(nil),          // 19: agent.v1.RemoveVolumeRequest
+	(*RemoveVolumeResponse)(nil),         // 20: agent.v1.RemoveVolumeResponse
+	(*ResizeVolumeRequest)(nil),          // 21: agent.v1.ResizeVolumeRequest
+	(*ResizeVolumeResponse)(nil),         // 22: agent.v1.ResizeVolumeResponse
+	(*ReleaseVolumeRequest)(nil),         // 23: agent.v1.ReleaseVolumeRequest
+	(*ReleaseVolumeResponse)(nil),        // 24: agent.v1.ReleaseVolumeResponse
+	(*ListVolumesRequest)(nil),           // 25: agent.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),          // 26: agent.v1.ListVolumesResponse
+	(*MeasureVolumeRequest)(nil),         // 27: agent.v1.MeasureVolumeRequest
+	(*MeasureVolumeResponse)(nil),        // 28: agent.v1.MeasureVolumeResponse
+	(*ProbeStorageRequest)(nil),          // 29: agent.v1.ProbeStorageRequest
+	(*ProbeStorageResponse)(nil),         // 30: agent.v1.ProbeStorageResponse
+	(*VolumeMount)(nil),                  // 31: agent.v1.VolumeMount
+	(*Peer)(nil),                         // 32: agent.v1.Peer
+	(*FetchRequest)(nil),                 // 33: agent.v1.FetchRequest
+	(*FetchResponse)(nil),                // 34: agent.v1.FetchResponse
+	(*StoreRequest)(nil),                 // 35: agent.v1.StoreRequest
+	(*StoreResponse)(nil),                // 36: agent.v1.StoreResponse
+	(*Parcel)(nil),                       // 37: agent.v1.Parcel
+	(*DepartRequest)(nil),                // 38: agent.v1.DepartRequest
+	(*DepartResponse)(nil),               // 39: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),               // 40: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),              // 41: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),                // 42: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),               // 43: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),                // 44: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),               // 45: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),                // 46: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),               // 47: agent.v1.ForgetResponse
+	(*RecoverSandboxRequest)(nil),        // 48: agent.v1.RecoverSandboxRequest
+	(*RecoverSandboxResponse)(nil),       // 49: agent.v1.RecoverSandboxResponse
+	(*EvacuateRequest)(nil),              // 50: agent.v1.EvacuateRequest
+	(*EvacuateResponse)(nil),             // 51: agent.v1.EvacuateResponse
+	(*Remaining)(nil),                    // 52: agent.v1.Remaining
+	(*GuardRequest)(nil),                 // 53: agent.v1.GuardRequest
+	(*GuardResponse)(nil),                // 54: agent.v1.GuardResponse
+	(*Checkpoint)(nil),                   // 55: agent.v1.Checkpoint
+	(*GuestSettings)(nil),                // 56: agent.v1.GuestSettings
+	(*PauseRequest)(nil),                 // 57: agent.v1.PauseRequest
+	(*PauseResponse)(nil),                // 58: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),                // 59: agent.v1.ResumeRequest
+	(*ResumeResponse)(nil),               // 60: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),              // 61: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),             // 62: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),              // 63: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),             // 64: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),      // 65: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil),     // 66: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),           // 67: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),          // 68: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),               // 69: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),              // 70: agent.v1.PutFileResponse
+	(*PushRequest)(nil),                  // 71: agent.v1.PushRequest
+	(*PushResponse)(nil),                 // 72: agent.v1.PushResponse
+	(*ImageConfig)(nil),                  // 73: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),         // 74: agent.v1.DescribeImageRequest
+	(*DescribeImageResponse)(nil),        // 75: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 76: agent.v1.Resources
+	(*Sandbox)(nil),                      // 77: agent.v1.Sandbox
+	(*RecoveryPoint)(nil),                // 78: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 79: agent.v1.EgressRules
+	(*Ports)(nil),                        // 80: agent.v1.Ports
+	(*CreateRequest)(nil),                // 81: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 82: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 83: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 84: agent.v1.GetResponse
+	(*KillRequest)(nil),                  // 85: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 86: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 87: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 88: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 89: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 90: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 91: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 92: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 93: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 94: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 95: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 96: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 97: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 98: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 99: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 100: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 101: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 102: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 103: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 104: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 105: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 106: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 107: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 108: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 109: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 110: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 111: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 112: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 113: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 114: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 115: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 116: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 117: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 118: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 119: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 120: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 121: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 122: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 123: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 124: agent.v1.Load
+	(*HostProblem)(nil),                  // 125: agent.v1.HostProblem
+	nil,                                  // 126: agent.v1.Storage.ParametersEntry
+	nil,                                  // 127: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 128: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 129: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 130: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 131: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 132: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 133: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 134: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 135: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 136: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 137: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 138: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 139: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 140: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 141: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 142: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 143: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
-	5,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	135, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	136, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
-	12,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
-	13,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
-	10,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
-	8,   // 6: agent.v1.SetNetworksRequest.machines:type_name -> agent.v1.NetworkMachine
-	9,   // 7: agent.v1.SetNetworksRequest.openings:type_name -> agent.v1.NetworkOpening
-	7,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
-	12,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
-	15,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	119, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
-	14,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	135, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
-	14,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
-	14,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
-	15,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	136, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
-	31,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	70,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	120, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
-	49,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	71,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	121, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	71,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
-	49,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
-	50,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	136, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	136, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	136, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
-	36,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	117, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
-	36,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
-	31,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	122, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	71,  // 35: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 36: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	71,  // 37: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 38: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	71,  // 39: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 40: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	117, // 41: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	0,   // 42: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	70,  // 43: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	135, // 44: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	50,  // 45: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	123, // 46: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
-	0,   // 47: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	71,  // 48: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 49: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	136, // 50: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	71,  // 51: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 52: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	0,   // 53: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	49,  // 54: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	71,  // 55: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 56: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	50,  // 57: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	70,  // 58: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	67,  // 59: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	124, // 60: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	67,  // 61: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	125, // 62: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	70,  // 63: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	1,   // 64: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	70,  // 65: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	126, // 66: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	135, // 67: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	135, // 68: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	135, // 69: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	0,   // 70: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	135, // 71: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	0,   // 72: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	136, // 73: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	136, // 74: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	73,  // 75: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	30,  // 76: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	72,  // 77: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	70,  // 78: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	127, // 79: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	128, // 80: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	136, // 81: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	50,  // 82: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	0,   // 83: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	31,  // 84: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	73,  // 85: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	129, // 86: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	30,  // 87: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	72,  // 88: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	71,  // 89: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	117, // 90: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	71,  // 91: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 92: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	71,  // 93: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	130, // 94: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	71,  // 95: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	72,  // 96: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	71,  // 97: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	135, // 98: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	135, // 99: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	89,  // 100: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	135, // 101: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	135, // 102: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	135, // 103: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	92,  // 104: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	135, // 105: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	135, // 106: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	131, // 107: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	95,  // 108: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 109: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	98,  // 110: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	70,  // 111: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	67,  // 112: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	132, // 113: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	50,  // 114: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	72,  // 115: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	133, // 116: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	136, // 117: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	2,   // 118: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	95,  // 119: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	50,  // 120: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	49,  // 121: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	70,  // 122: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	67,  // 123: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	106, // 124: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	31,  // 125: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	134, // 126: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	70,  // 127: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	70,  // 128: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	118, // 129: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	74,  // 130: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	76,  // 131: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	78,  // 132: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	80,  // 133: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	82,  // 134: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	84,  // 135: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	88,  // 136: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	86,  // 137: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	91,  // 138: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	94,  // 139: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	97,  // 140: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	100, // 141: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	61,  // 142: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	63,  // 143: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	65,  // 144: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	102, // 145: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	104, // 146: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	107, // 147: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	109, // 148: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	111, // 149: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	113, // 150: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	115, // 151: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	68,  // 152: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	51,  // 153: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	53,  // 154: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	55,  // 155: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	57,  // 156: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	59,  // 157: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	32,  // 158: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	34,  // 159: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	37,  // 160: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	39,  // 161: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	41,  // 162: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	43,  // 163: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	45,  // 164: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	47,  // 165: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	16,  // 166: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	18,  // 167: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	20,  // 168: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	22,  // 169: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	24,  // 170: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	26,  // 171: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	28,  // 172: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	6,   // 173: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	3,   // 174: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	75,  // 175: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	77,  // 176: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	79,  // 177: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	81,  // 178: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	83,  // 179: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	85,  // 180: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	90,  // 181: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	87,  // 182: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	93,  // 183: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	96,  // 184: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	99,  // 185: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	101, // 186: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	62,  // 187: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	64,  // 188: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	66,  // 189: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	103, // 190: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	105, // 191: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	108, // 192: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	110, // 193: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	112, // 194: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	114, // 195: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	116, // 196: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	69,  // 197: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	52,  // 198: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	54,  // 199: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	56,  // 200: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	58,  // 201: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	60,  // 202: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	33,  // 203: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	35,  // 204: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	38,  // 205: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	40,  // 206: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	42,  // 207: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	44,  // 208: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	46,  // 209: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	48,  // 210: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	17,  // 211: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	19,  // 212: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	21,  // 213: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	23,  // 214: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	25,  // 215: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	27,  // 216: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	29,  // 217: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	11,  // 218: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	4,   // 219: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	175, // [175:220] is the sub-list for method output_type
-	130, // [130:175] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
+	142, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	143, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
+	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
+	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
+	9,   // 6: agent.v1.SetNetworksRequest.machines:type_name -> agent.v1.NetworkMachine
+	10,  // 7: agent.v1.SetNetworksRequest.openings:type_name -> agent.v1.NetworkOpening
+	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
+	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
+	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
+	126, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
+	142, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
+	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
+	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
+	143, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	32,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
+	76,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	127, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	55,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	77,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	128, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	77,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	55,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
+	56,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
+	143, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	143, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	143, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	37,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
+	124, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	37,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
+	32,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
+	129, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	77,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	77,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	77,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	77,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	124, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	77,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	143, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	52,  // 45: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
+	124, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	1,   // 47: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
+	76,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	142, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	56,  // 50: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	130, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	1,   // 52: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
+	77,  // 53: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 54: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	143, // 55: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	77,  // 56: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 57: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	1,   // 58: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	55,  // 59: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	77,  // 60: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 61: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	56,  // 62: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	76,  // 63: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	73,  // 64: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	131, // 65: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	73,  // 66: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	132, // 67: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	76,  // 68: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 69: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	76,  // 70: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	133, // 71: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	142, // 72: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	142, // 73: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	142, // 74: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 75: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	142, // 76: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 77: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	143, // 78: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	143, // 79: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	80,  // 80: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 81: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	79,  // 82: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	78,  // 83: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	142, // 84: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	142, // 85: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	142, // 86: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 87: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	76,  // 88: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	134, // 89: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	135, // 90: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	143, // 91: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	56,  // 92: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 93: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	32,  // 94: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	80,  // 95: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	136, // 96: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 97: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	79,  // 98: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	77,  // 99: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	124, // 100: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	77,  // 101: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	143, // 102: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	77,  // 103: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 104: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	77,  // 105: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	79,  // 106: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	77,  // 107: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	142, // 108: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	142, // 109: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	96,  // 110: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	142, // 111: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	142, // 112: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	142, // 113: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	99,  // 114: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	142, // 115: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	142, // 116: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	138, // 117: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	102, // 118: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	56,  // 119: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	105, // 120: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	76,  // 121: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	73,  // 122: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	139, // 123: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	56,  // 124: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	79,  // 125: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	140, // 126: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	143, // 127: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 128: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	102, // 129: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	56,  // 130: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	55,  // 131: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	76,  // 132: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	73,  // 133: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	113, // 134: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	32,  // 135: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	141, // 136: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	76,  // 137: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	76,  // 138: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	125, // 139: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 140: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	81,  // 141: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	83,  // 142: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	85,  // 143: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	87,  // 144: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	89,  // 145: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	91,  // 146: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	95,  // 147: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	93,  // 148: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	98,  // 149: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	101, // 150: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	104, // 151: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	107, // 152: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	67,  // 153: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	69,  // 154: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	71,  // 155: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	109, // 156: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	111, // 157: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	114, // 158: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	116, // 159: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	118, // 160: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	120, // 161: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	122, // 162: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	74,  // 163: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	57,  // 164: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	59,  // 165: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	61,  // 166: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	63,  // 167: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	65,  // 168: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	33,  // 169: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	35,  // 170: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	38,  // 171: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	40,  // 172: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	42,  // 173: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	44,  // 174: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	46,  // 175: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	53,  // 176: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	48,  // 177: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	50,  // 178: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 179: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 180: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 181: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 182: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 183: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 184: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	29,  // 185: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 186: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 187: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	82,  // 188: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	84,  // 189: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	86,  // 190: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	88,  // 191: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	90,  // 192: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	92,  // 193: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	97,  // 194: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	94,  // 195: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	100, // 196: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	103, // 197: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	106, // 198: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	108, // 199: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	68,  // 200: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	70,  // 201: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	72,  // 202: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	110, // 203: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	112, // 204: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	115, // 205: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	117, // 206: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	119, // 207: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	121, // 208: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	123, // 209: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	75,  // 210: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	58,  // 211: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	60,  // 212: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	62,  // 213: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	64,  // 214: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	66,  // 215: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	34,  // 216: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	36,  // 217: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	39,  // 218: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	41,  // 219: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	43,  // 220: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	45,  // 221: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	47,  // 222: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	54,  // 223: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	49,  // 224: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	51,  // 225: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 226: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 227: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 228: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 229: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 230: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 231: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	30,  // 232: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 233: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 234: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	188, // [188:235] is the sub-list for method output_type
+	141, // [141:188] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -9170,14 +9692,14 @@ func file_agent_v1_agent_proto_init() {
 	if File_agent_v1_agent_proto != nil {
 		return
 	}
-	file_agent_v1_agent_proto_msgTypes[50].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   132,
+			NumEnums:      4,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

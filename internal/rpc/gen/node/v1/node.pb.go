@@ -785,8 +785,10 @@ type ReportResponse struct {
 	Refusals        []*Refusal `protobuf:"bytes,5,rep,name=refusals,proto3" json:"refusals,omitempty"`
 	// The newest checkpoint format that the node may write. 0 means 1.
 	CheckpointFormat int64 `protobuf:"varint,6,opt,name=checkpoint_format,json=checkpointFormat,proto3" json:"checkpoint_format,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Set for a node that is leaving, once the server has examined it.
+	Evacuation    *EvacuationProgress `protobuf:"bytes,10,opt,name=evacuation,proto3" json:"evacuation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -859,6 +861,77 @@ func (x *ReportResponse) GetCheckpointFormat() int64 {
 		return x.CheckpointFormat
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetEvacuation() *EvacuationProgress {
+	if x != nil {
+		return x.Evacuation
+	}
+	return nil
+}
+
+// EvacuationProgress is the server's view of what would be lost with a node. A sandbox in neither list is still being copied.
+type EvacuationProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sandboxes that are stored on another node or in the bucket.
+	Stored []string `protobuf:"bytes,1,rep,name=stored,proto3" json:"stored,omitempty"`
+	// What cannot be stored elsewhere.
+	Stuck []*v1.Remaining `protobuf:"bytes,2,rep,name=stuck,proto3" json:"stuck,omitempty"`
+	// The templates and snapshots that are still being copied.
+	Copying       []string `protobuf:"bytes,3,rep,name=copying,proto3" json:"copying,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EvacuationProgress) Reset() {
+	*x = EvacuationProgress{}
+	mi := &file_node_v1_node_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EvacuationProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EvacuationProgress) ProtoMessage() {}
+
+func (x *EvacuationProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EvacuationProgress.ProtoReflect.Descriptor instead.
+func (*EvacuationProgress) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *EvacuationProgress) GetStored() []string {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *EvacuationProgress) GetStuck() []*v1.Remaining {
+	if x != nil {
+		return x.Stuck
+	}
+	return nil
+}
+
+func (x *EvacuationProgress) GetCopying() []string {
+	if x != nil {
+		return x.Copying
+	}
+	return nil
 }
 
 var File_node_v1_node_proto protoreflect.FileDescriptor
@@ -939,14 +1012,22 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12+\n" +
 	"\asandbox\x18\x04 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\x9c\x02\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\"\xd9\x02\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x123\n" +
 	"\adecides\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\adecides\x12)\n" +
 	"\x10refusals_version\x18\x04 \x01(\tR\x0frefusalsVersion\x12,\n" +
 	"\brefusals\x18\x05 \x03(\v2\x10.node.v1.RefusalR\brefusals\x12+\n" +
-	"\x11checkpoint_format\x18\x06 \x01(\x03R\x10checkpointFormat2\x89\x01\n" +
+	"\x11checkpoint_format\x18\x06 \x01(\x03R\x10checkpointFormat\x12;\n" +
+	"\n" +
+	"evacuation\x18\n" +
+	" \x01(\v2\x1b.node.v1.EvacuationProgressR\n" +
+	"evacuation\"q\n" +
+	"\x12EvacuationProgress\x12\x16\n" +
+	"\x06stored\x18\x01 \x03(\tR\x06stored\x12)\n" +
+	"\x05stuck\x18\x02 \x03(\v2\x13.agent.v1.RemainingR\x05stuck\x12\x18\n" +
+	"\acopying\x18\x03 \x03(\tR\acopying2\x89\x01\n" +
 	"\vNodeService\x12?\n" +
 	"\bRegister\x12\x18.node.v1.RegisterRequest\x1a\x19.node.v1.RegisterResponse\x129\n" +
 	"\x06Report\x12\x16.node.v1.ReportRequest\x1a\x17.node.v1.ReportResponseBBZ@github.com/cloister-dev/cloister/internal/rpc/gen/node/v1;nodev1b\x06proto3"
@@ -963,7 +1044,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_node_v1_node_proto_goTypes = []any{
 	(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
 	(*Engine)(nil),                // 1: node.v1.Engine
@@ -974,39 +1055,43 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*Refusal)(nil),               // 6: node.v1.Refusal
 	(*Change)(nil),                // 7: node.v1.Change
 	(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
-	nil,                           // 9: node.v1.RegisterRequest.LabelsEntry
-	nil,                           // 10: node.v1.RegisterRequest.MissingEnginesEntry
-	(*v1.Resources)(nil),          // 11: agent.v1.Resources
-	(*v1.Load)(nil),               // 12: agent.v1.Load
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*v1.Sandbox)(nil),            // 14: agent.v1.Sandbox
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*EvacuationProgress)(nil),    // 9: node.v1.EvacuationProgress
+	nil,                           // 10: node.v1.RegisterRequest.LabelsEntry
+	nil,                           // 11: node.v1.RegisterRequest.MissingEnginesEntry
+	(*v1.Resources)(nil),          // 12: agent.v1.Resources
+	(*v1.Load)(nil),               // 13: agent.v1.Load
+	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*v1.Sandbox)(nil),            // 15: agent.v1.Sandbox
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*v1.Remaining)(nil),          // 17: agent.v1.Remaining
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	1,  // 0: node.v1.RegisterRequest.engines:type_name -> node.v1.Engine
-	11, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources
-	9,  // 2: node.v1.RegisterRequest.labels:type_name -> node.v1.RegisterRequest.LabelsEntry
-	11, // 3: node.v1.RegisterRequest.machine:type_name -> agent.v1.Resources
-	10, // 4: node.v1.RegisterRequest.missing_engines:type_name -> node.v1.RegisterRequest.MissingEnginesEntry
+	12, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources
+	10, // 2: node.v1.RegisterRequest.labels:type_name -> node.v1.RegisterRequest.LabelsEntry
+	12, // 3: node.v1.RegisterRequest.machine:type_name -> agent.v1.Resources
+	11, // 4: node.v1.RegisterRequest.missing_engines:type_name -> node.v1.RegisterRequest.MissingEnginesEntry
 	7,  // 5: node.v1.ReportRequest.changes:type_name -> node.v1.Change
-	12, // 6: node.v1.ReportRequest.load:type_name -> agent.v1.Load
-	13, // 7: node.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
+	13, // 6: node.v1.ReportRequest.load:type_name -> agent.v1.Load
+	14, // 7: node.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
 	4,  // 8: node.v1.ReportRequest.uses:type_name -> node.v1.GuestUse
 	5,  // 9: node.v1.ReportRequest.volume_copies:type_name -> node.v1.VolumeCopy
-	13, // 10: node.v1.VolumeCopy.time:type_name -> google.protobuf.Timestamp
-	13, // 11: node.v1.Change.time:type_name -> google.protobuf.Timestamp
-	14, // 12: node.v1.Change.sandbox:type_name -> agent.v1.Sandbox
-	15, // 13: node.v1.ReportResponse.decides:type_name -> google.protobuf.Duration
+	14, // 10: node.v1.VolumeCopy.time:type_name -> google.protobuf.Timestamp
+	14, // 11: node.v1.Change.time:type_name -> google.protobuf.Timestamp
+	15, // 12: node.v1.Change.sandbox:type_name -> agent.v1.Sandbox
+	16, // 13: node.v1.ReportResponse.decides:type_name -> google.protobuf.Duration
 	6,  // 14: node.v1.ReportResponse.refusals:type_name -> node.v1.Refusal
-	0,  // 15: node.v1.NodeService.Register:input_type -> node.v1.RegisterRequest
-	3,  // 16: node.v1.NodeService.Report:input_type -> node.v1.ReportRequest
-	2,  // 17: node.v1.NodeService.Register:output_type -> node.v1.RegisterResponse
-	8,  // 18: node.v1.NodeService.Report:output_type -> node.v1.ReportResponse
-	17, // [17:19] is the sub-list for method output_type
-	15, // [15:17] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	9,  // 15: node.v1.ReportResponse.evacuation:type_name -> node.v1.EvacuationProgress
+	17, // 16: node.v1.EvacuationProgress.stuck:type_name -> agent.v1.Remaining
+	0,  // 17: node.v1.NodeService.Register:input_type -> node.v1.RegisterRequest
+	3,  // 18: node.v1.NodeService.Report:input_type -> node.v1.ReportRequest
+	2,  // 19: node.v1.NodeService.Register:output_type -> node.v1.RegisterResponse
+	8,  // 20: node.v1.NodeService.Report:output_type -> node.v1.ReportResponse
+	19, // [19:21] is the sub-list for method output_type
+	17, // [17:19] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -1020,7 +1105,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -117,6 +117,11 @@ const (
 	AgentServiceForgetProcedure = "/agent.v1.AgentService/Forget"
 	// AgentServiceGuardProcedure is the fully-qualified name of the AgentService's Guard RPC.
 	AgentServiceGuardProcedure = "/agent.v1.AgentService/Guard"
+	// AgentServiceRecoverSandboxProcedure is the fully-qualified name of the AgentService's
+	// RecoverSandbox RPC.
+	AgentServiceRecoverSandboxProcedure = "/agent.v1.AgentService/RecoverSandbox"
+	// AgentServiceEvacuateProcedure is the fully-qualified name of the AgentService's Evacuate RPC.
+	AgentServiceEvacuateProcedure = "/agent.v1.AgentService/Evacuate"
 	// AgentServicePutVolumeProcedure is the fully-qualified name of the AgentService's PutVolume RPC.
 	AgentServicePutVolumeProcedure = "/agent.v1.AgentService/PutVolume"
 	// AgentServiceRemoveVolumeProcedure is the fully-qualified name of the AgentService's RemoveVolume
@@ -225,6 +230,11 @@ type AgentServiceClient interface {
 	// Guard records whether a paused sandbox can be recovered on another node. While it can, only a permitted request resumes it. A
 	// different generation gives FAILED_PRECONDITION.
 	Guard(context.Context, *v1.GuardRequest) (*v1.GuardResponse, error)
+	// Returns a lost or failed sandbox to its recovery point, and leaves it paused. FAILED_PRECONDITION if it has none.
+	RecoverSandbox(context.Context, *v1.RecoverSandboxRequest) (*v1.RecoverSandboxResponse, error)
+	// Pauses all sandboxes, shuts down all VMs, and waits until the server has stored the sandboxes elsewhere. The node then starts
+	// nothing until the evacuation is canceled or its daemon restarts.
+	Evacuate(context.Context, *v1.EvacuateRequest) (*v1.EvacuateResponse, error)
 	// PutVolume creates a volume on this node, or registers an existing one so that the node can attach it. It is idempotent.
 	PutVolume(context.Context, *v1.PutVolumeRequest) (*v1.PutVolumeResponse, error)
 	// RemoveVolume deletes a volume and its files. The server ensures that it is not mounted. An unknown volume is not an error.
@@ -472,6 +482,18 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("Guard")),
 			connect.WithClientOptions(opts...),
 		),
+		recoverSandbox: connect.NewClient[v1.RecoverSandboxRequest, v1.RecoverSandboxResponse](
+			httpClient,
+			baseURL+AgentServiceRecoverSandboxProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("RecoverSandbox")),
+			connect.WithClientOptions(opts...),
+		),
+		evacuate: connect.NewClient[v1.EvacuateRequest, v1.EvacuateResponse](
+			httpClient,
+			baseURL+AgentServiceEvacuateProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("Evacuate")),
+			connect.WithClientOptions(opts...),
+		),
 		putVolume: connect.NewClient[v1.PutVolumeRequest, v1.PutVolumeResponse](
 			httpClient,
 			baseURL+AgentServicePutVolumeProcedure,
@@ -567,6 +589,8 @@ type agentServiceClient struct {
 	_return              *connect.Client[v1.ReturnRequest, v1.ReturnResponse]
 	forget               *connect.Client[v1.ForgetRequest, v1.ForgetResponse]
 	guard                *connect.Client[v1.GuardRequest, v1.GuardResponse]
+	recoverSandbox       *connect.Client[v1.RecoverSandboxRequest, v1.RecoverSandboxResponse]
+	evacuate             *connect.Client[v1.EvacuateRequest, v1.EvacuateResponse]
 	putVolume            *connect.Client[v1.PutVolumeRequest, v1.PutVolumeResponse]
 	removeVolume         *connect.Client[v1.RemoveVolumeRequest, v1.RemoveVolumeResponse]
 	resizeVolume         *connect.Client[v1.ResizeVolumeRequest, v1.ResizeVolumeResponse]
@@ -902,6 +926,24 @@ func (c *agentServiceClient) Guard(ctx context.Context, req *v1.GuardRequest) (*
 	return nil, err
 }
 
+// RecoverSandbox calls agent.v1.AgentService.RecoverSandbox.
+func (c *agentServiceClient) RecoverSandbox(ctx context.Context, req *v1.RecoverSandboxRequest) (*v1.RecoverSandboxResponse, error) {
+	response, err := c.recoverSandbox.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// Evacuate calls agent.v1.AgentService.Evacuate.
+func (c *agentServiceClient) Evacuate(ctx context.Context, req *v1.EvacuateRequest) (*v1.EvacuateResponse, error) {
+	response, err := c.evacuate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // PutVolume calls agent.v1.AgentService.PutVolume.
 func (c *agentServiceClient) PutVolume(ctx context.Context, req *v1.PutVolumeRequest) (*v1.PutVolumeResponse, error) {
 	response, err := c.putVolume.CallUnary(ctx, connect.NewRequest(req))
@@ -1063,6 +1105,11 @@ type AgentServiceHandler interface {
 	// Guard records whether a paused sandbox can be recovered on another node. While it can, only a permitted request resumes it. A
 	// different generation gives FAILED_PRECONDITION.
 	Guard(context.Context, *v1.GuardRequest) (*v1.GuardResponse, error)
+	// Returns a lost or failed sandbox to its recovery point, and leaves it paused. FAILED_PRECONDITION if it has none.
+	RecoverSandbox(context.Context, *v1.RecoverSandboxRequest) (*v1.RecoverSandboxResponse, error)
+	// Pauses all sandboxes, shuts down all VMs, and waits until the server has stored the sandboxes elsewhere. The node then starts
+	// nothing until the evacuation is canceled or its daemon restarts.
+	Evacuate(context.Context, *v1.EvacuateRequest) (*v1.EvacuateResponse, error)
 	// PutVolume creates a volume on this node, or registers an existing one so that the node can attach it. It is idempotent.
 	PutVolume(context.Context, *v1.PutVolumeRequest) (*v1.PutVolumeResponse, error)
 	// RemoveVolume deletes a volume and its files. The server ensures that it is not mounted. An unknown volume is not an error.
@@ -1306,6 +1353,18 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("Guard")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceRecoverSandboxHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceRecoverSandboxProcedure,
+		svc.RecoverSandbox,
+		connect.WithSchema(agentServiceMethods.ByName("RecoverSandbox")),
+		connect.WithHandlerOptions(opts...),
+	)
+	agentServiceEvacuateHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceEvacuateProcedure,
+		svc.Evacuate,
+		connect.WithSchema(agentServiceMethods.ByName("Evacuate")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServicePutVolumeHandler := connect.NewUnaryHandlerSimple(
 		AgentServicePutVolumeProcedure,
 		svc.PutVolume,
@@ -1434,6 +1493,10 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceForgetHandler.ServeHTTP(w, r)
 		case AgentServiceGuardProcedure:
 			agentServiceGuardHandler.ServeHTTP(w, r)
+		case AgentServiceRecoverSandboxProcedure:
+			agentServiceRecoverSandboxHandler.ServeHTTP(w, r)
+		case AgentServiceEvacuateProcedure:
+			agentServiceEvacuateHandler.ServeHTTP(w, r)
 		case AgentServicePutVolumeProcedure:
 			agentServicePutVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceRemoveVolumeProcedure:
@@ -1603,6 +1666,14 @@ func (UnimplementedAgentServiceHandler) Forget(context.Context, *v1.ForgetReques
 
 func (UnimplementedAgentServiceHandler) Guard(context.Context, *v1.GuardRequest) (*v1.GuardResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.Guard is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) RecoverSandbox(context.Context, *v1.RecoverSandboxRequest) (*v1.RecoverSandboxResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.RecoverSandbox is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) Evacuate(context.Context, *v1.EvacuateRequest) (*v1.EvacuateResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.Evacuate is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) PutVolume(context.Context, *v1.PutVolumeRequest) (*v1.PutVolumeResponse, error) {

@@ -1,0 +1,160 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+)
+
+// minRecoveryGap is the least time between two automatic recoveries from a crash. The point itself may lead to the crash.
+const minRecoveryGap = 5 * time.Minute
+
+// clearObsolete clears the recovery fields that a sandbox's state makes obsolete.
+func clearObsolete(b *types.Sandbox) {
+	if b.State == types.StatePaused || b.State == types.StateDeleted {
+		b.RecoveryPoint = types.RecoveryPoint{}
+	}
+	if b.State == types.StateRunning || b.State.Ended() {
+		b.Interrupted = false
+	}
+}
+
+// checkPoint removes the recovery point from the record of a stopping sandbox, unless the sandbox can return to it.
+func (gs *guests) checkPoint(ctx context.Context, r *journal.Record, final types.SandboxState) error {
+	id := r.RecoveryPoint.Checkpoint
+	if id == "" {
+		return nil
+	}
+	if final != types.StateDeleted {
+		_, err := gs.saves.Get(id)
+		if err == nil {
+			return nil
+		}
+		gs.log.WarnContext(ctx, "recovery point is unusable", slog.String("sandbox_id", string(r.ID)), slog.Any("err", err))
+	}
+	if err := gs.saves.Remove(id); err != nil {
+		return fmt.Errorf("delete the recovery point of sandbox %s: %w", r.ID, err)
+	}
+	r.RecoveryPoint = types.RecoveryPoint{}
+	return nil
+}
+
+// returnToPoint makes a sandbox paused at its recovery point. With resume, the server runs it again, unless its timeout would have paused it
+// by now.
+//
+// Preconditions: the caller holds in.op, and there is no guest.
+func (gs *guests) returnToPoint(ctx context.Context, in *instance, r journal.Record, cause string, resume bool) error {
+	at, from := now(), r.RecoveryPoint.At
+	expired := !r.EndAt.IsZero() && !r.EndAt.After(at) && !r.IdleTimeout
+	r.Sandbox = r.AtRecoveryPoint()
+	r.PausedAt, r.RecoveredAt, r.RecoveredFrom, r.Interrupted = at, at, from, resume && (!expired || !r.AutoPause)
+	if expired { // its user could not extend the timeout while it was gone
+		r.EndAt = at.Add(max(r.WakeTimeout(), time.Minute))
+	}
+	r.Reason = fmt.Sprintf("returned to its recovery point of %s: %s", from.Format(time.RFC3339), cause)
+	r.EndedAt, r.Deadline, r.Network, r.Ending = time.Time{}, time.Time{}, journal.Network{}, journal.Ending{}
+	r.RollingBack, r.WasRunning, r.Targets, r.Guarded, r.NeedsPoint = false, false, nil, false, false
+	if version, _ := gs.checkpointVersion(r.Checkpoint); version != "" {
+		r.EngineVersion = version
+	}
+	r.Generation++
+	r.Append(journal.Line{Time: at, Level: "warn", Message: "sandbox " + r.Reason})
+	if err := gs.put(ctx, in, r, journal.Change{Type: "recovered", Time: at, Sandbox: r.Sandbox}); err != nil {
+		return err
+	}
+	in.nextIncarnation()
+	in.resetBackoff()
+	gs.log.WarnContext(ctx, "sandbox returned to its recovery point", slog.String("sandbox_id", string(in.id)), slog.Time("point", from), slog.String("cause", cause))
+	return nil
+}
+
+// RecoverSandbox returns a lost or failed sandbox to its recovery point, and leaves it paused.
+func (a *Agent) RecoverSandbox(ctx context.Context, req *agentv1.RecoverSandboxRequest) (*agentv1.RecoverSandboxResponse, error) {
+	in, err := a.visible(req.GetId())
+	if err == nil {
+		err = in.lock(ctx)
+	}
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	defer a.release(in)
+	switch r := in.record(); {
+	case r.State == types.StateDeleted:
+		err = in.stateError(&r)
+	case !r.Recoverable():
+		err = errdefs.Conflictf("sandbox %s is %s, and has no recovery point to return to", in.id, r.State)
+	default:
+		err = a.guests.returnToPoint(context.WithoutCancel(ctx), in, r, r.Reason, false)
+	}
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	r := in.record()
+	return &agentv1.RecoverSandboxResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil
+}
+
+// expirePoint deletes a lost or failed sandbox that was not recovered in time.
+//
+// Preconditions: the caller holds in.op.
+func (a *Agent) expirePoint(ctx context.Context, in *instance) error {
+	r := in.record()
+	if now().Before(r.EndedAt.Add(types.RecoveryPeriod)) {
+		return nil // it was recovered, and has failed again
+	}
+	return a.markDeleted(ctx, in, r, journal.Ending{State: types.StateDeleted, Reason: "its recovery point has expired", Type: "recovery_expired"})
+}
+
+// fromRecoveryPoint builds the record of an incoming sandbox whose guest is dead. lost has its latest settings, such as its outbound rules.
+func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, lost *agentv1.Sandbox, generation int64) (*journal.Record, error) {
+	p.Sandbox = lost
+	r, err := mv.fromMoveManifest(p, generation)
+	if err != nil {
+		return nil, err
+	}
+	r.GuestLost, r.PausedAt = true, wire.TimeFromWire(lost.GetRecoveryPoint().GetAt())
+	return r, nil
+}
+
+// arriveLost takes over a sandbox from fromRecoveryPoint, as if its guest had died here.
+//
+// Preconditions: the caller holds in.op.
+func (mv *mover) arriveLost(ctx context.Context, in *instance) error {
+	r := in.record()
+	r.RecoveryPoint, r.GuestLost, r.Received = r.PausePoint(), false, false
+	r.Checkpoint, r.PausedAt, r.PausedKind, r.PausedBytes = "", time.Time{}, "", 0
+	r.State, r.Ending = types.StateStopping, journal.Ending{State: types.StateLost, Reason: "its node was lost", Type: "lost", Recover: r.RecoversAutomatically()}
+	r.Generation++
+	if err := mv.putDurable(ctx, in, r); err != nil {
+		return err
+	}
+	return mv.guests.stop(ctx, in, r.Ending)
+}
+
+// timeLeft returns the lifetime that an interrupted sandbox had left.
+func timeLeft(r *journal.Record) lifetime {
+	const least = 10 * time.Second // for its user to extend the timeout
+	if r.IdleTimeout {
+		return lifetime{forever: r.EndAt.IsZero(), timeout: r.Timeout}
+	}
+	return lifetime{forever: r.EndAt.IsZero(), timeout: max(r.EndAt.Sub(r.PausedAt), least)}
+}
+
+// stayPaused handles a user's pause of an interrupted sandbox, which the server then no longer resumes.
+//
+// Preconditions: the caller holds in.op.
+func (a *Agent) stayPaused(ctx context.Context, in *instance) (*agentv1.PauseResponse, error) {
+	r := in.record()
+	r.Interrupted = false
+	r.Generation++
+	if err := a.put(context.WithoutCancel(ctx), in, r, journal.Change{Type: "paused", Time: now(), Sandbox: r.Sandbox}); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	return &agentv1.PauseResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
+}
