@@ -49,6 +49,8 @@ type Project struct {
 	Use *QuotaUsage `json:"use,omitempty"`
 	// EgressCeiling is nil if the project has none.
 	EgressCeiling *EgressCeiling `json:"egress_ceiling,omitempty"`
+	// CheckpointEvery is the default interval between the recovery points of its sandboxes.
+	CheckpointEvery string `json:"checkpoint_every,omitempty"`
 }
 
 // CreateProjectRequest is the body of POST /v1/projects.

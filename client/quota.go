@@ -38,9 +38,11 @@ type QuotaUpdate struct {
 // UpdateProjectRequest is the body of PATCH /v1/projects/{name}.
 type UpdateProjectRequest struct {
 	Quota QuotaUpdate `json:"quota"`
+	// CheckpointEvery is the interval between the recovery points of its new sandboxes, such as "5m". Empty removes it.
+	CheckpointEvery *string `json:"checkpoint_every,omitempty"`
 }
 
-// UpdateProject changes a project's quota.
+// UpdateProject changes a project's quota, or the defaults of its sandboxes.
 func (c *Client) UpdateProject(ctx context.Context, name string, u UpdateProjectRequest) (Project, error) {
 	var out Project
 	_, err := c.call(ctx, http.MethodPatch, "/v1/projects/"+url.PathEscape(name), u, &out)

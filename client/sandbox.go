@@ -41,6 +41,13 @@ type Sandbox struct {
 	PausedAt    time.Time `json:"paused_at,omitzero"`
 	PausedKind  string    `json:"paused_kind,omitempty"`
 	PausedBytes int64     `json:"paused_bytes,omitempty"`
+	// RecoveryPointAt is the time of the saved state to which the sandbox can return if its guest is lost. A paused one has none.
+	RecoveryPointAt time.Time `json:"recovery_point_at,omitzero"`
+	// RecoveredAt is when it last returned to a recovery point, and RecoveredFrom is the time of that point.
+	RecoveredAt   time.Time `json:"recovered_at,omitzero"`
+	RecoveredFrom time.Time `json:"recovered_from,omitzero"`
+	// Interrupted means that the shutdown or the failure of its host has paused it, and that the server will resume it.
+	Interrupted bool `json:"interrupted,omitempty"`
 	// Volumes are mounted for the sandbox's lifetime.
 	Volumes []VolumeMount `json:"volumes,omitempty"`
 	// NetworkAddress is the sandbox's permanent address in its private network.

@@ -16,14 +16,16 @@ type Template struct {
 	Builds        []TemplateBuild `json:"builds"`
 	SourceSandbox string          `json:"source_sandbox,omitempty"`
 	// Placement, NodeSelector, NodeAffinity, Tolerations, IdleTimeout and Engine are described at [UpdateTemplateRequest].
-	Placement    string    `json:"placement,omitempty"`
-	NodeSelector string    `json:"node_selector,omitempty"`
-	NodeAffinity string    `json:"node_affinity,omitempty"`
-	Tolerations  string    `json:"tolerations,omitempty"`
-	IdleTimeout  bool      `json:"idle_timeout,omitempty"`
-	Engine       string    `json:"engine,omitempty"`
-	CreatedAt    time.Time `json:"created_at"`
-	UpdatedAt    time.Time `json:"updated_at"`
+	Placement    string `json:"placement,omitempty"`
+	NodeSelector string `json:"node_selector,omitempty"`
+	NodeAffinity string `json:"node_affinity,omitempty"`
+	Tolerations  string `json:"tolerations,omitempty"`
+	IdleTimeout  bool   `json:"idle_timeout,omitempty"`
+	// CheckpointEvery is described there too.
+	CheckpointEvery string    `json:"checkpoint_every,omitempty"`
+	Engine          string    `json:"engine,omitempty"`
+	CreatedAt       time.Time `json:"created_at"`
+	UpdatedAt       time.Time `json:"updated_at"`
 	// Egress are the outbound rules of its builds, and of its sandboxes that request none.
 	Egress *EgressLists `json:"egress,omitempty"`
 }
@@ -143,6 +145,8 @@ type UpdateTemplateRequest struct {
 	Tolerations  *string `json:"tolerations,omitempty"`
 	// IdleTimeout measures the timeouts of its sandboxes from their last use.
 	IdleTimeout *bool `json:"idle_timeout,omitempty"`
+	// CheckpointEvery is the interval between the recovery points of its sandboxes, such as "5m" or "off". Empty means that of their project.
+	CheckpointEvery *string `json:"checkpoint_every,omitempty"`
 	// Engine runs its sandboxes: "gvisor", or "qemu" for VMs.
 	Engine *string `json:"engine,omitempty"`
 	// Egress are the default outbound rules. Empty lists remove them.

@@ -199,7 +199,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{Webhooks: webhook.New(webhook.Config{Records: cfg.Webhooks, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
 	s.Cluster, err = cluster.New(ctx, cluster.Config{
 		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
-		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Lost: cfg.lostSandboxes(), Nodes: known, Settings: wanted, CopySecret: keys.copies,
+		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Lost: cfg.lostSandboxes(), Points: cfg.documents("recovery-points"), Nodes: known, Settings: wanted, CopySecret: keys.copies,
 	})
 	if err != nil {
 		return nil, err
@@ -219,7 +219,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	})
 	s.APIKeys = apikeys.New(s.Cluster, cfg.Keys, s.Membership)
 	s.Users = users.New(s.Cluster, s.APIKeys, users.Config{Records: cfg.Users, Secret: keys.factors, Provider: cfg.Provider, Grants: cfg.Grants})
-	s.Projects = projects.New(s.Cluster, s.Templates, s.Volumes, s.APIKeys, projects.Config{Users: s.Users, Networks: s.Networks, VMs: s.VMs, Images: s.VMImages, Workshops: cfg.Workshops, Records: cfg.Projects, Usage: cfg.Usage})
+	s.Projects = projects.New(s.Cluster, s.Templates, s.Volumes, s.APIKeys, projects.Config{Users: s.Users, Networks: s.Networks, VMs: s.VMs, Images: s.VMImages, Workshops: cfg.Workshops, Records: cfg.Projects, Defaults: cfg.documents("project-defaults"), Usage: cfg.Usage})
 	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check), s.loadInjection(ctx, &cfg)); err != nil {
 		return nil, err
 	}

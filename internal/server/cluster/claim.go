@@ -36,10 +36,15 @@ func (c *Cluster) ClaimForResume(ctx context.Context, h *Handle) (permitted bool
 	switch {
 	case c.Records.IsLostAtHome(h.Sandbox.ID):
 		err = errdefs.Unavailablef("sandbox %s is being recovered because node %s lost it; retry later", h.Sandbox.ID, h.Sandbox.NodeID)
+	case h.Sandbox.State == types.StatePaused && c.Nodes.IsEvacuating(h.Sandbox.NodeID): // the node would reject the resume
+		err = errdefs.Unavailablef("sandbox %s is paused while node %s is evacuated or shut down; retry later", h.Sandbox.ID, c.Nodes.NameOf(h.Sandbox.NodeID))
 	case c.Records.Elsewhere(h.Sandbox.ID, h.Sandbox.NodeID):
 		err = c.recovering(h.Sandbox.ID, c.HomeOf(h.Sandbox.ID))
 	default:
-		err = c.WithdrawReplicas(ctx, h.Sandbox.ID)
+		r, _ := c.Records.Replica(h.Sandbox.ID)
+		if err = c.WithdrawReplicas(ctx, h.Sandbox.ID); err == nil {
+			c.Points.retain(r)
+		}
 	}
 	if err != nil {
 		release()

@@ -10,6 +10,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -41,6 +42,8 @@ type Config struct {
 	Stored     Stored
 	// Lost stores the lost sandboxes. It may be nil.
 	Lost Documents
+	// Points stores where recovery points are replicated. It may be nil.
+	Points Documents
 	// Nodes are the stored node records. Settings are the administrator's settings for each node.
 	Nodes    []types.Node
 	Settings map[types.NodeID]types.NodeSettings
@@ -71,12 +74,16 @@ type Cluster struct {
 	Orphans *Orphans
 	// Lost is nil unless Config.Lost is set.
 	Lost *LostRecords
+	// Points has the records of replicated recovery points.
+	Points *PointRecords
 	// Routes is the log of route changes that proxies follow.
 	Routes *RouteLog
 	// Quotas tracks the quotas and usage of projects and users.
 	Quotas *quota.Tracker
 	// Ceilings has the outbound ceilings of projects.
 	Ceilings Ceilings
+	// Defaults has the defaults that projects set for their sandboxes.
+	Defaults ProjectDefaults
 	// CPUTime counts the CPU time that each project's sandboxes use.
 	CPUTime *cputime.Counter
 	// Demand has the requests that no node had capacity for.
@@ -119,7 +126,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	for _, n := range cfg.Nodes {
 		c.Nodes.restore(n, cfg.Settings[n.ID], c.Started)
 	}
-	if err := c.loadRecords(ctx); err != nil {
+	if err := errors.Join(c.loadRecords(ctx), c.loadPoints(ctx, cfg.Points)); err != nil {
 		return nil, err
 	}
 	return c, c.loadLost(ctx, cfg.Lost)

@@ -33,7 +33,7 @@ func (c *Cluster) MayDelete(ctx context.Context) error {
 
 // IsGone reports whether a sandbox cannot run again. One on an offline node can.
 func (c *Cluster) IsGone(id types.SandboxID) bool {
-	if c.Index.Has(id) && !c.Index.IsDeleted(id) || c.Records.Any(id) {
+	if c.Index.Has(id) && !c.Index.IsDeleted(id) || c.Records.Any(id) || c.Points.Has(id) {
 		return false
 	}
 	_, known := c.Nodes.Record(id.Node())

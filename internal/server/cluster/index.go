@@ -36,6 +36,8 @@ type Index struct {
 	counts    map[countKey]int
 	ended     []endedEntry // the oldest first
 	paused    map[types.SandboxID]struct{}
+	// pointed has the sandboxes with a recovery point.
+	pointed map[types.SandboxID]struct{}
 }
 
 // countKey is the key by which sandboxes are counted.
@@ -53,7 +55,8 @@ func newIndex(endedFor time.Duration, endedMax int) *Index {
 	return &Index{
 		endedFor: endedFor, endedMax: endedMax, quotas: quota.NewTracker(),
 		byID: make(map[types.SandboxID]*Entry), counts: make(map[countKey]int),
-		paused: make(map[types.SandboxID]struct{}), byProject: make(grouped[types.Project]), byNode: make(grouped[types.NodeID]),
+		paused: make(map[types.SandboxID]struct{}), pointed: make(map[types.SandboxID]struct{}),
+		byProject: make(grouped[types.Project]), byNode: make(grouped[types.NodeID]),
 	}
 }
 
@@ -187,7 +190,12 @@ func (x *Index) replace(e *Entry, now time.Time) {
 	} else {
 		delete(x.paused, e.Sandbox.ID)
 	}
-	if e.Sandbox.State.Ended() && e.StateBeforeLoss == "" { // a sandbox lost with its node stays while the node may return
+	if e.Sandbox.RecoveryPoint.Exists() && e.Sandbox.State != types.StateDeleted {
+		x.pointed[e.Sandbox.ID] = struct{}{}
+	} else {
+		delete(x.pointed, e.Sandbox.ID)
+	}
+	if e.Sandbox.State.Ended() && e.StateBeforeLoss == "" && !e.Sandbox.Recoverable() { // a lost sandbox stays while it may return
 		x.ended = append(x.ended, endedEntry{entry: e, at: now})
 		x.dropEnded(now)
 	}
@@ -318,7 +326,7 @@ func (x *Index) CountByProject() map[types.Project]int {
 	out := make(map[types.Project]int)
 	first, _ := Bounds()
 	x.Scan(false, first, func(e *Entry) bool {
-		if !e.Sandbox.State.Ended() || IsLostWithNode(e) {
+		if !e.Sandbox.State.Ended() || IsLostWithNode(e) || e.Sandbox.Recoverable() {
 			out[e.Sandbox.Project]++
 		}
 		return true
@@ -355,11 +363,16 @@ func (x *Index) OnNode(node types.NodeID, want func(*Entry) bool) []types.Sandbo
 }
 
 // Paused returns the paused sandboxes.
-func (x *Index) Paused() []types.Sandbox {
+func (x *Index) Paused() []types.Sandbox { return x.collect(x.paused) }
+
+// WithRecoveryPoints returns the sandboxes that have a recovery point.
+func (x *Index) WithRecoveryPoints() []types.Sandbox { return x.collect(x.pointed) }
+
+func (x *Index) collect(ids map[types.SandboxID]struct{}) []types.Sandbox {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	out := make([]types.Sandbox, 0, len(x.paused))
-	for id := range x.paused {
+	out := make([]types.Sandbox, 0, len(ids))
+	for id := range ids {
 		out = append(out, x.byID[id].Sandbox)
 	}
 	return out

@@ -186,6 +186,10 @@ func (c *Cluster) Live(ctx context.Context, id types.SandboxID) (types.Sandbox, 
 	if box.State == types.StateLost && (c.Nodes.IsDown(box.NodeID) || c.Index.mayReturn(id)) {
 		return types.Sandbox{}, c.nodeDownError(box)
 	}
+	if box.Recoverable() {
+		return types.Sandbox{}, errdefs.NotFoundf("sandbox %s has ended (%s): %s; `cloister sandbox recover %[1]s` returns it to its recovery point of %[4]s",
+			id, box.State, box.Reason, box.RecoveryPoint.At.Format(time.RFC3339))
+	}
 	if box.State.Ended() {
 		return types.Sandbox{}, errdefs.NotFoundf("sandbox %s has ended (%s): %s", id, box.State, box.Reason)
 	}

@@ -358,6 +358,8 @@ type nodeSummary struct {
 	Schedulable bool
 	Lost        bool
 	LowDisk     bool
+	// Leaving means that the node is being evacuated.
+	Leaving bool
 	// Has is the set of the node's images and checkpoints.
 	Has     map[string]struct{}
 	Load    float64
@@ -375,7 +377,7 @@ func (f *NodeTable) Summaries(now time.Time) []nodeSummary {
 		view := &f.views[i]
 		m := f.members[view.ID]
 		out = append(out, nodeSummary{
-			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.settings.Cordoned, Lost: f.isLost(m, now), LowDisk: m.load.LowDisk,
+			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.cordoned(), Leaving: m.load.Evacuation >= agentv1.Evacuation_EVACUATION_LEAVING, Lost: f.isLost(m, now), LowDisk: m.load.LowDisk,
 			Has: view.Images, Load: m.load.UsedDisk + float64(m.load.Sandboxes)/(1+float64(m.load.Sandboxes)), Labels: m.labels, Taints: m.settings.Taints, Engines: view.Engines,
 		})
 	}

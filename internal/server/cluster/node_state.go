@@ -153,8 +153,11 @@ func (f *NodeTable) node(m *nodeEntry, now time.Time) Node {
 		DiskPressure: m.load.DiskPressure, Problems: m.load.Problems, ClockAhead: f.Clocks.ahead(m.record.ID),
 	}
 	n.Capacity, n.State, n.Labels = m.load.Capacity, m.state, maps.Clone(m.labels)
+	if why := m.evacuationReason(); why != "" && !n.Settings.Cordoned {
+		n.Settings.Cordoned, n.Settings.Reason = true, why
+	}
 	if n.State == types.NodeReady {
-		state, at := adminState(&m.settings)
+		state, at := adminState(&n.Settings)
 		n.State = state
 		if at.After(n.StateAt) {
 			n.StateAt = at
@@ -191,7 +194,7 @@ func (f *NodeTable) SetSettings(id types.NodeID, settings types.NodeSettings) {
 func (f *NodeTable) CheckSchedulable(id types.NodeID) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil && m.settings.Cordoned {
+	if m := f.members[id]; m != nil && m.cordoned() {
 		return errdefs.Conflictf("node %s is cordoned and accepts no new sandboxes; run `cloister node uncordon %s`", m.record.Name, m.record.Name)
 	}
 	return nil

@@ -96,6 +96,8 @@ type Load struct {
 	Problems []HostProblem
 	// LowDisk means that the node would evict unused images.
 	LowDisk bool
+	// Evacuation is how far the node's evacuation has come.
+	Evacuation agentv1.Evacuation
 }
 
 // HostProblem is a condition of a node's host that impairs its sandboxes.
@@ -114,7 +116,7 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
-		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems,
+		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems, Evacuation: w.GetEvacuation(),
 	}
 }
 
@@ -213,7 +215,7 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 		f.updateHolders(id, f.views[i].Images, images)
 	}
 	f.views[i] = scheduler.Node{
-		ID: id, Name: m.record.Name, State: m.state, Cordoned: m.settings.Cordoned, Labels: m.labels, Taints: m.settings.Taints,
+		ID: id, Name: m.record.Name, State: m.state, Cordoned: m.cordoned(), Labels: m.labels, Taints: m.settings.Taints,
 		Engines: m.record.Engines, MissingEngines: m.record.MissingEngines, Compat: m.compat, Images: images,
 		Capacity: m.load.Capacity, Allocated: m.load.Allocated.Add(m.dispatched), Sandboxes: m.load.Sandboxes + m.inFlight,
 		Creating: max(m.load.Creating, m.inFlight), Warm: m.load.Warm, Failures: m.failures,
@@ -253,7 +255,7 @@ func (f *NodeTable) isRestarting(id types.NodeID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.members[id]
-	return m != nil && m.stopped && m.settings.Cordoned && m.state != types.NodeDown
+	return m != nil && m.stopped && m.cordoned() && m.state != types.NodeDown
 }
 
 // heartbeat records a heartbeat. It requires mu.

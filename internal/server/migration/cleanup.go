@@ -18,10 +18,11 @@ import (
 
 // deleteRecords deletes the records of an ended sandbox. The placement remains while a node may have a stale copy.
 func (mg *Migrator) deleteRecords(ctx context.Context, id types.SandboxID) error {
-	if box, ok := mg.cluster.Index.Get(id); ok && !box.State.Ended() {
-		return nil
+	box, ok := mg.cluster.Index.Get(id)
+	if ok && (!box.State.Ended() || box.State != types.StateDeleted && (box.Recoverable() || mg.cluster.Points.Has(id))) {
+		return nil // it can still return
 	}
-	err := mg.cluster.WithdrawReplicas(ctx, id)
+	err := errors.Join(mg.cluster.WithdrawReplicas(ctx, id), mg.cluster.Points.Delete(ctx, id))
 	if _, ok := mg.cluster.Records.Placement(id); ok && err == nil {
 		err = mg.cluster.ChangePlacement(ctx, id, func(p *types.Placement) bool {
 			p.Ended = true

@@ -5,7 +5,8 @@
 // generation in the stored placement determines the authoritative one, and reconcile.go enforces that.
 //
 // A resume first deletes the sandbox's replica record by compare-and-swap, and a recovery (recover.go) first updates it that way, so only
-// one of them succeeds. replicate.go is the pure planner of replication jobs. evict.go frees the disks of nodes that are low on space,
+// one of them succeeds. replicate.go is the pure planner of replication jobs, points.go its part for recovery points, and
+// evacuate.go that for nodes that leave. evict.go frees the disks of nodes that are low on space,
 // and image_copies.go tracks the images that they have moved to the bucket.
 //
 // The mutex of the replication state comes before that of the cluster's node table in the lock order.

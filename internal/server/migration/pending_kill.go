@@ -20,6 +20,9 @@ func (mg *Migrator) runPendingKill(ctx context.Context, k types.KillIntent) erro
 		return nil // it is being moved; the next round finds it on the target
 	}
 	defer release()
+	if err := mg.cluster.Points.Delete(ctx, k.ID); err != nil {
+		return err
+	}
 	reached, all := mg.killTargets(k)
 	for _, node := range reached {
 		if err := mg.killCopy(ctx, k.ID, node); err != nil {

@@ -195,6 +195,9 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 		mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "image of a lost sandbox not fetched", slog.String("sandbox_id", string(r.ID)), cluster.NodeAttr(r.Home), cluster.ErrAttr(err))
 	}
 	req := &agentv1.ReceiveRequest{CheckpointId: r.Checkpoint, Bucket: r.Bucket, Generation: r.Generation, Keys: mg.cluster.CopyKeys(r.Checkpoint, r.ImageDigest)}
+	if r.Sandbox != nil {
+		req.Lost = wire.SandboxToWire(r.Sandbox)
+	}
 	for _, h := range r.Holders {
 		req.Peers = append(req.Peers, mg.cluster.Nodes.Peer(h))
 	}
@@ -205,14 +208,24 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 		if _, err = mg.arrive(ctx, r.ID, r.Home, r.Generation); err != nil {
 			return err
 		}
-		mg.cluster.Emit(ctx, cluster.Event{Type: "recovered", NodeID: r.Home, SandboxID: r.ID, Message: "recovered from a replica after its node was lost"})
+		if r.Sandbox == nil { // the node reports the return to a recovery point
+			mg.cluster.Emit(ctx, cluster.Event{Type: "recovered", NodeID: r.Home, SandboxID: r.ID, Message: mg.recoveryCause(box.NodeID)})
+		}
 	}
 	mg.Replication.drop(r.Home, r.Checkpoint)
 	if err := mg.cluster.Replicas.RemoveReplica(ctx, r); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
 		return errors.Join(err, mg.cluster.ReloadReplica(ctx, r.ID))
 	}
 	mg.cluster.Records.SetReplica(r.ID, nil)
-	return nil
+	return mg.cluster.Points.Delete(ctx, r.ID)
+}
+
+// recoveryCause describes why a paused sandbox was recovered away from a node.
+func (mg *Migrator) recoveryCause(from types.NodeID) string {
+	if mg.cluster.Nodes.IsEvacuating(from) {
+		return "recovered from a replica because its node was evacuated"
+	}
+	return "recovered from a replica after its node was lost"
 }
 
 // RecoverAll recovers the paused sandboxes of a node on other nodes, and completes the recoveries from it that have started. It returns an

@@ -20,9 +20,14 @@ const (
 	jobFinish  jobKind = "finish"
 	// jobRevert returns a sandbox to its earlier node after its recovery has lost the target and every replica.
 	jobRevert jobKind = "revert"
+	// jobPromotePoint turns the point record of a sandbox whose guest is dead into a replica record, from which jobRecover recovers it.
+	jobPromotePoint jobKind = "promote_point"
+	// jobSavePoint writes a point record with the sandbox's current settings. jobDeletePoint deletes an obsolete one.
+	jobSavePoint   jobKind = "save_point"
+	jobDeletePoint jobKind = "delete_point"
 	// jobDeleteRecord deletes an obsolete replica record.
 	jobDeleteRecord jobKind = "unrecord"
-	// jobReplicate replicates a paused sandbox's checkpoint to Node, or to the bucket if Node is empty.
+	// jobReplicate replicates a paused sandbox's checkpoint, or a recovery point, to Node, or to the bucket if Node is empty.
 	jobReplicate jobKind = "guard"
 	// jobSyncImages lists the evicted images in the bucket, and deletes those that no build needs.
 	jobSyncImages jobKind = "sync_images"
@@ -56,7 +61,7 @@ type Job struct {
 
 // key identifies the job for deduplication and backoff.
 func (j *Job) key() string {
-	return string(j.kind) + "/" + string(j.Node) + "/" + string(j.box.ID) + string(j.replica.ID) + j.Build.ID + j.checkpoint
+	return string(j.kind) + "/" + string(j.Node) + "/" + string(j.box.ID) + j.box.RecoveryPoint.Checkpoint + string(j.replica.ID) + j.Build.ID + j.checkpoint
 }
 
 // nodeView is the planner's view of a node.
@@ -67,6 +72,8 @@ type nodeView struct {
 	// schedulable means that the node is not cordoned. lost means that its paused sandboxes are recovered elsewhere.
 	schedulable bool
 	lost        bool
+	// leaving means that the node is being evacuated.
+	leaving bool
 	// lowDisk means that the node would evict unused images.
 	lowDisk bool
 	// joined is set for a node that registered recently.
@@ -93,6 +100,12 @@ type copyView struct {
 	nodes   []nodeView
 	paused  []types.Sandbox
 	records map[types.SandboxID]types.Replica
+	// pointed are the sandboxes with a recovery point. points are the records of the replicated ones.
+	pointed []types.Sandbox
+	points  map[types.SandboxID]cluster.PointRecord
+	// sandbox returns a sandbox from the index, and homeOf the node that the records name.
+	sandbox func(types.SandboxID) (types.Sandbox, bool)
+	homeOf  func(types.SandboxID) types.NodeID
 	// lostAtHome reports whether the node in a sandbox's replica record has lost the sandbox.
 	lostAtHome func(types.SandboxID) bool
 	// alive reports whether a sandbox exists and has not ended.
@@ -122,9 +135,9 @@ const replicaGrace = time.Minute
 
 // planCopies returns a limited number of replication jobs, most urgent first. It is pure.
 func planCopies(v *copyView, most int) []Job {
-	p := copyPlan{copyView: v, limit: most, current: v.needed()}
-	p.nodeSeeds, p.bucketSeeds = v.findSeeds(p.current)
+	p := newCopyPlan(v, most)
 	p.recoveries()
+	p.pointRecords()
 	p.replications()
 	p.imageSync()
 	p.evictions()
@@ -140,6 +153,15 @@ type copyPlan struct {
 	// current are the checkpoints that are needed.
 	current                map[string]struct{}
 	nodeSeeds, bucketSeeds seeds
+	// permanent means that a node that is not ephemeral can store copies.
+	permanent bool
+}
+
+func newCopyPlan(v *copyView, limit int) *copyPlan {
+	p := &copyPlan{copyView: v, limit: limit, current: v.needed()}
+	p.nodeSeeds, p.bucketSeeds = v.findSeeds(p.current)
+	p.permanent = slices.ContainsFunc(v.nodes, func(n nodeView) bool { return n.ready && n.schedulable && !n.ephemeral() })
+	return p
 }
 
 // add appends a job unless the plan is full, and reports whether more fit.
@@ -205,7 +227,7 @@ func (p *copyPlan) recoveries() {
 		home := p.node(r.Home)
 		switch {
 		case p.restoring && (p.gone(r.Home) || p.lostAtHome(r.ID)): // the sandbox may have resumed or moved after the backup
-		case p.gone(r.Home), p.lostAtHome(r.ID):
+		case p.gone(r.Home), p.lostAtHome(r.ID), r.Sandbox != nil && !r.Returning:
 			if to := p.newHome(r); to != nil {
 				p.add(Job{kind: jobRecover, Node: to.id, replica: r})
 			} else if r.Returning {
@@ -216,6 +238,8 @@ func (p *copyPlan) recoveries() {
 		case !r.Returning && home.ready:
 			if box := paused[r.ID]; box == nil || box.NodeID != r.Home || box.Generation > r.Generation {
 				p.add(Job{kind: jobDeleteRecord, replica: r})
+			} else if home.leaving && !p.restoring {
+				p.handOver(r)
 			}
 		}
 		if len(p.jobs) >= p.limit {
@@ -232,14 +256,14 @@ func (p *copyPlan) newHome(r types.Replica) *nodeView {
 	}
 	bounds := p.constraints(r.TemplateID, r.Where)
 	suits := func(n *nodeView) bool {
-		return n.compat.CanRestore(made) && n.runs(r.Engine) && bounds.Allows(n.labels, n.taints)
+		return !n.leaving && n.compat.CanRestore(made) && n.runs(r.Engine) && bounds.Allows(n.labels, n.taints)
 	}
 	to := p.best(func(n *nodeView) bool {
 		return slices.Contains(r.Holders, n.id) && n.holds(r.Checkpoint) && suits(n) && !p.skip((&Job{kind: jobRecover, Node: n.id, replica: r}).key())
 	})
 	if to == nil && r.Bucket {
 		to = p.best(func(n *nodeView) bool {
-			return n.schedulable && (n.id != r.Home || p.lostAtHome(r.ID)) && suits(n)
+			return n.schedulable && (n.id != r.Home || p.lostAtHome(r.ID) || r.Sandbox != nil) && suits(n)
 		})
 	}
 	return to
@@ -252,55 +276,97 @@ func (n *nodeView) holds(checkpoint string) bool {
 	return replica || own || !n.ready
 }
 
-// replications plans the replication of paused sandboxes.
+// replications plans the replication of paused sandboxes and of recovery points. The sandboxes of nodes that are leaving come first, the
+// smallest first.
 func (p *copyPlan) replications() {
-	for i := range p.paused {
-		box := &p.paused[i]
-		home := p.node(box.NodeID)
-		if box.Checkpoint == "" || home == nil || !home.ready || len(box.Volumes) > 0 && !p.outliveNode(box) { // a replica is useless without the volumes
-			continue
-		}
-		r := p.records[box.ID]
-		if r.Returning {
-			continue // the index names the old node until the recovery has finished
-		}
-		if r.Generation != box.Generation {
-			r = types.Replica{}
-		}
-		_, writing := p.writing[bucketLock(box.Checkpoint)] // if a deletion is in flight, upload again after it
-		if p.limits.Bucket && !r.Bucket && !writing && !p.add(Job{kind: jobReplicate, box: *box, replica: r}) {
+	for _, box := range p.pausedOnLeavingNodes() {
+		if !p.replicate(box, p.records[box.ID]) {
 			return
 		}
-		if to := p.nextHolder(box, home, r); to != nil && !p.add(Job{kind: jobReplicate, Node: to.id, box: *box, replica: r}) {
+	}
+	for i := range p.paused {
+		box := &p.paused[i]
+		if home := p.node(box.NodeID); home != nil && !home.leaving && !p.replicate(box, p.records[box.ID]) {
+			return
+		}
+	}
+	for i := range p.pointed {
+		box := p.pointed[i].AtRecoveryPoint()
+		if p.pointed[i].State != types.StateMigrating && !p.replicate(&box, p.points[box.ID].Replica) {
 			return
 		}
 	}
 }
 
-// nextHolder returns the node for the next replica, or nil if there are enough or one is in flight. It prefers a node with a seed.
+// replicate plans the next copies of a paused sandbox's checkpoint, given its record. It reports whether more jobs fit.
+func (p *copyPlan) replicate(box *types.Sandbox, r types.Replica) bool {
+	home := p.node(box.NodeID)
+	if box.Checkpoint == "" || home == nil || !home.ready || !p.isPortable(box) {
+		return true
+	}
+	if p.records[box.ID].Returning {
+		return true // the index names the old node until the recovery has finished
+	}
+	if point := box.RecoveryPoint.Exists(); point && r.Checkpoint != box.Checkpoint || !point && r.Generation != box.Generation {
+		r = types.Replica{}
+	}
+	_, writing := p.writing[bucketLock(box.Checkpoint)] // if a deletion is in flight, upload again after it
+	if p.limits.Bucket && !r.Bucket && !writing && !p.add(Job{kind: jobReplicate, box: *box, replica: r}) {
+		return false
+	}
+	to := p.nextHolder(box, home, r)
+	return to == nil || p.add(Job{kind: jobReplicate, Node: to.id, box: *box, replica: r})
+}
+
+// isPortable reports whether another node could run a sandbox. A replica is useless without the volumes.
+func (p *copyPlan) isPortable(box *types.Sandbox) bool {
+	return len(box.Volumes) == 0 || p.outliveNode(box)
+}
+
+// nextHolder returns the node for the next replica, or nil if there are enough or one is in flight. It prefers a node with a seed. One
+// replica must be on a node that lasts, if there is one.
 func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replica) *nodeView {
-	count := 1
+	count, want := 1, p.limits.SnapshotReplicas
+	if home.leaving || home.ephemeral() && !p.limits.Bucket {
+		want = max(want, 2)
+	}
+	lasting := want == 1 || p.limits.Bucket
 	for _, h := range r.Holders {
-		if n := p.node(h); n != nil && !n.lost && n.holds(box.Checkpoint) {
-			count++
+		if n := p.node(h); n != nil && n != home && !n.lost && !n.leaving && n.holds(box.Checkpoint) {
+			count, lasting = count+1, lasting || p.lasts(n)
 		}
 	}
-	if count >= p.limits.SnapshotReplicas {
+	if n := p.node(p.copying[box.ID]); count >= want && lasting || n != nil && n.ready {
 		return nil
 	}
-	if n := p.node(p.copying[box.ID]); n != nil && n.ready {
-		return nil
+	canHold := p.holderTest(box, home, r)
+	suits := func(n *nodeView) bool {
+		return canHold(n) && (!slices.Contains(r.Holders, n.id) || !n.holds(box.Checkpoint)) &&
+			!p.skip((&Job{kind: jobReplicate, Node: n.id, box: *box, replica: r}).key())
 	}
+	choose := func(ok func(*nodeView) bool) *nodeView {
+		seeded := func(n *nodeView) bool {
+			return n.holds(box.Checkpoint) || n.holds(p.nodeSeeds[box.ID]) || n.holds(p.points[box.ID].Checkpoint)
+		}
+		return cmp.Or(p.best(func(n *nodeView) bool { return seeded(n) && ok(n) }), p.best(ok))
+	}
+	to := choose(func(n *nodeView) bool { return p.lasts(n) && suits(n) })
+	if to == nil && count < want {
+		to = choose(suits)
+	}
+	return to
+}
+
+// holderTest returns a function that reports whether a node could recover a paused sandbox.
+func (p *copyPlan) holderTest(box *types.Sandbox, home *nodeView, r types.Replica) func(*nodeView) bool {
 	made := r.MadeOn // the node may have changed since the pause
 	if made == nil {
 		made = restoreRequirements(box, home.compat)
 	}
 	bounds := p.constraints(box.TemplateID, box.Metadata)
-	suits := func(n *nodeView) bool {
-		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && bounds.Allows(n.labels, n.taints) && (!slices.Contains(r.Holders, n.id) || !n.holds(box.Checkpoint)) &&
-			!p.skip((&Job{kind: jobReplicate, Node: n.id, box: *box, replica: r}).key())
+	return func(n *nodeView) bool {
+		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && bounds.Allows(n.labels, n.taints)
 	}
-	return cmp.Or(p.best(func(n *nodeView) bool { return n.holds(p.nodeSeeds[box.ID]) && suits(n) }), p.best(suits))
 }
 
 // restoreRequirements returns the requirements for restoring a sandbox that was paused on a node. Its files need the gVisor version that wrote them, or
@@ -368,25 +434,31 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
 	if count == 0 && !p.bucket.Complete[key] || key == "" {
 		return true // there is no source to copy from
 	}
-	want, engine := p.wanted(t), t.Engine
-	if b.Checkpoint != "" {
-		engine = b.Engine
-	}
+	want, unsafe := p.wanted(t), !p.isBuildSafe(b)
 	for i := range p.nodes {
 		n := &p.nodes[i]
-		if !n.ready || !n.schedulable || n.hasBuild(b) || !n.suits(b, from) || !n.runs(engine) {
+		if !n.canTake(t, b, from) {
 			continue
 		}
 		warm := n.joined && !n.lowDisk && p.popular[b.ID]
-		if !warm && want >= 0 && count >= want {
+		if !warm && want >= 0 && count >= want && (!unsafe || !p.lasts(n)) {
 			continue
 		}
-		count++
+		count, unsafe = count+1, unsafe && !p.lasts(n)
 		if !p.add(Job{kind: jobPrefetch, Node: n.id, Template: t.ID, Build: b, warm: warm}) {
 			return false
 		}
 	}
 	return true
+}
+
+// canTake reports whether the node lacks a build with the requirements from, and could use it.
+func (n *nodeView) canTake(t *types.Template, b types.Build, from *types.Compatibility) bool {
+	engine := t.Engine
+	if b.Checkpoint != "" {
+		engine = b.Engine
+	}
+	return n.ready && n.schedulable && !n.hasBuild(b) && n.suits(b, from) && n.runs(engine)
 }
 
 // suits reports whether the node can start a build with the requirements from.
@@ -406,7 +478,7 @@ func (n *nodeView) hasBuild(b types.Build) bool {
 	return saved
 }
 
-// needed returns the checkpoints that a paused sandbox or a record refers to.
+// needed returns the checkpoints that a sandbox or a record refers to.
 func (v *copyView) needed() map[string]struct{} {
 	out := make(map[string]struct{}, len(v.records)+len(v.paused))
 	for _, r := range v.records {
@@ -414,6 +486,12 @@ func (v *copyView) needed() map[string]struct{} {
 	}
 	for i := range v.paused {
 		out[v.paused[i].Checkpoint] = struct{}{}
+	}
+	for _, r := range v.points {
+		out[r.Checkpoint] = struct{}{}
+	}
+	for i := range v.pointed {
+		out[v.pointed[i].RecoveryPoint.Checkpoint] = struct{}{}
 	}
 	return out
 }
@@ -443,5 +521,5 @@ func (p *copyPlan) deletions() {
 // isObsolete reports whether a node should delete a replica now.
 func (p *copyPlan) isObsolete(n *nodeView, checkpoint string, since time.Time) bool {
 	_, used := p.current[checkpoint]
-	return !used && n.ready && p.now.Sub(since) >= replicaGrace && (!p.restoring || since.After(n.firstSeen)) && !p.isNodeSeed(n, checkpoint)
+	return !used && n.ready && (p.now.Sub(since) >= replicaGrace || p.isSuperseded(n, checkpoint)) && (!p.restoring || since.After(n.firstSeen)) && !p.isNodeSeed(n, checkpoint)
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
@@ -21,6 +23,8 @@ const (
 	// replicateEvery is the planning interval. maxCopies limits the concurrent jobs.
 	replicateEvery = time.Second
 	maxCopies      = 4
+	// After a job has finished, the next plan waits planRest times the duration of the last one, and at least minPlanGap.
+	minPlanGap, planRest = 20 * time.Millisecond, 10
 	// copyBackoff is the delay before a failed job is retried.
 	copyBackoff = 15 * time.Second
 	// finishBackoff replaces copyBackoff for the last step of a recovery, which resumes wait for.
@@ -41,13 +45,17 @@ type Replication struct {
 	// writing and copying are those of copyView.
 	writing map[string]struct{}
 	copying map[types.SandboxID]types.NodeID
+	// evacuations has the progress of each node that is leaving.
+	evacuations map[types.NodeID]*nodev1.EvacuationProgress
+	// finished has capacity 1. It is signaled when a job that an evacuation may wait for has succeeded.
+	finished chan struct{}
 }
 
 func newCopies() *Replication {
 	return &Replication{
 		active: make(map[string]struct{}), failed: make(map[string]time.Time),
 		writing: make(map[string]struct{}), copying: make(map[types.SandboxID]types.NodeID),
-		replicas: make(map[types.NodeID]map[string]time.Time), joined: make(map[types.NodeID]time.Time),
+		replicas: make(map[types.NodeID]map[string]time.Time), joined: make(map[types.NodeID]time.Time), finished: make(chan struct{}, 1),
 	}
 }
 
@@ -134,6 +142,12 @@ func (p *Replication) end(j *Job, err error, now time.Time) {
 	maps.DeleteFunc(p.failed, func(_ string, until time.Time) bool { return !now.Before(until) })
 	switch {
 	case err == nil && j.kind != jobEvict: // a node can stay low on disk space
+		if j.kind == jobReplicate || j.kind == jobPromotePoint || j.kind == jobRecover || j.kind == jobSavePoint {
+			select {
+			case p.finished <- struct{}{}:
+			default:
+			}
+		}
 	case j.kind == jobFinish:
 		p.failed[key] = now.Add(finishBackoff)
 	default:
@@ -153,17 +167,20 @@ func (mg *Migrator) runReplicas(ctx context.Context) {
 	defer jobs.Wait()
 	tick := time.NewTicker(replicateEvery)
 	defer tick.Stop()
-	for {
+	for rest := minPlanGap; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-mg.Replication.finished:
+			retry.Wait(ctx, rest)
 		}
 		most := mg.Replication.freeSlots()
 		if most <= 0 {
 			continue
 		}
-		view, err := mg.copyView(ctx, time.Now())
+		startedAt := time.Now()
+		view, err := mg.copyView(ctx, startedAt)
 		if err != nil {
 			mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "replication not planned", cluster.ErrAttr(err))
 			continue
@@ -173,6 +190,8 @@ func (mg *Migrator) runReplicas(ctx context.Context) {
 				jobs.Go(func() { mg.runJob(ctx, j) })
 			}
 		}
+		mg.Replication.setEvacuations(planEvacuations(view))
+		rest = min(replicateEvery, max(minPlanGap, planRest*time.Since(startedAt)))
 	}
 }
 
@@ -184,6 +203,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v := &copyView{
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), templates: templates, limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
+		pointed: mg.cluster.Index.WithRecoveryPoints(), points: mg.cluster.Points.All(), sandbox: mg.cluster.Index.Get, homeOf: mg.cluster.HomeOf,
 		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
@@ -204,7 +224,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
-			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines,
+			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines,
 			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID],
 		})
 	}
@@ -222,6 +242,12 @@ func (mg *Migrator) runJob(ctx context.Context, j Job) {
 		err = mg.finishRecovery(work, j.replica)
 	case jobRevert:
 		err = mg.revertRecovery(work, j.replica)
+	case jobPromotePoint:
+		err = mg.promotePoint(work, j.replica)
+	case jobSavePoint:
+		err = mg.publishPoint(work, j.replica)
+	case jobDeletePoint:
+		err = mg.deletePoint(work, j.replica)
 	case jobDeleteRecord:
 		err = mg.deleteReplicaRecord(work, j.replica)
 	case jobReplicate:
@@ -268,6 +294,10 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 	if r.MadeOn == nil { // record it now, because the node may change later
 		r.MadeOn = restoreRequirements(&j.box, mg.cluster.Nodes.Compatibility(r.Home))
 	}
+	publish := mg.publishReplicas
+	if j.box.RecoveryPoint.Exists() { // the job has the sandbox as if it were paused at that point
+		r.Sandbox, publish = &j.box, mg.publishPoint
+	}
 	if j.Node == "" {
 		agent, err := mg.cluster.Agent(r.Home)
 		if err == nil {
@@ -284,7 +314,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 			return fmt.Errorf("node %s: store %s: %w", r.Home, r.Checkpoint, wire.FromNode(r.Home, err))
 		}
 		r.Bucket = true
-		return mg.publishReplicas(ctx, r)
+		return publish(ctx, r)
 	}
 	if len(mg.cluster.Nodes.Holders(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
 		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
@@ -301,7 +331,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 	if !slices.Contains(r.Holders, j.Node) {
 		r.Holders = append(r.Holders, j.Node)
 	}
-	return mg.publishReplicas(ctx, r)
+	return publish(ctx, r)
 }
 
 // CopyBuild fetches a build's image and checkpoint to a node.

@@ -39,7 +39,7 @@ func (v *copyView) findSeeds(needed map[string]struct{}) (onNodes, inBucket seed
 // isNodeSeed reports whether a node should retain an outdated replica.
 func (p *copyPlan) isNodeSeed(n *nodeView, checkpoint string) bool {
 	id, _ := wire.ParsePauseID(checkpoint)
-	r := p.records[id]
+	r := p.recordOf(id)
 	_, replaced := n.replicas[r.Checkpoint]
 	return p.nodeSeeds[id] == checkpoint && n.schedulable && !n.lowDisk && !replaced && len(r.Holders)+1 < p.limits.SnapshotReplicas && p.alive(id)
 }
@@ -47,7 +47,7 @@ func (p *copyPlan) isNodeSeed(n *nodeView, checkpoint string) bool {
 // isBucketSeed reports whether the bucket should retain an outdated checkpoint.
 func (p *copyPlan) isBucketSeed(checkpoint string) bool {
 	id, _ := wire.ParsePauseID(checkpoint)
-	return p.bucketSeeds[id] == checkpoint && !p.records[id].Bucket && p.alive(id)
+	return p.bucketSeeds[id] == checkpoint && !p.recordOf(id).Bucket && p.alive(id)
 }
 
 // bucketLock returns the key under which bucket jobs exclude each other. The checkpoints of a sandbox share objects.

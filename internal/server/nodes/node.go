@@ -76,6 +76,11 @@ func (ns *Manager) UpdateNode(ctx context.Context, idOrName string, change NodeC
 	if err != nil {
 		return cluster.Node{}, err
 	}
+	if change.Cordoned != nil && !*change.Cordoned {
+		if err := ns.cancelEvacuation(ctx, n); err != nil {
+			return cluster.Node{}, err
+		}
+	}
 	now := time.Now().UTC()
 	settings, err := ns.updateSettings(ctx, n.ID, func(s *types.NodeSettings) error { return change.apply(s, now) })
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
-// RemoveNode permanently removes a node from the cluster. It first recovers the node's paused sandboxes from their replicas. All its other
-// data is lost. Errors: ErrNotFound; ErrConflict for a reachable node with sandboxes, unless force is set.
+// RemoveNode permanently removes a node from the cluster. It first recovers the node's paused sandboxes from their replicas. If the node is down,
+// its other sandboxes return to their replicated recovery points. All its other data is lost. Errors: ErrNotFound; ErrConflict for a reachable node with sandboxes, unless force is set.
 func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) error {
 	if ns.cluster.Limits.Standalone {
 		return errdefs.Unsupportedf("remove node %s: only the server can remove nodes; run the command there, or run `cloister leave` on the node", idOrName)
@@ -74,6 +74,11 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 			return err
 		}
 	}
+	if !ns.cluster.Nodes.IsDown(n.ID) { // its guests may continue to run
+		if err := ns.forgetPoints(ctx, n.ID, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() }); err != nil {
+			return fmt.Errorf("remove node %s: %w", n.Name, err)
+		}
+	}
 	ctx = context.WithoutCancel(ctx) // the removal closes the connection of a node that requested it
 	if err := ns.deleteNodeRecords(ctx, n.ID); err != nil {
 		return fmt.Errorf("remove node %s: %w", n.Name, err)
@@ -121,7 +126,22 @@ func (ns *Manager) LeaveNode(ctx context.Context, id types.NodeID, force bool) e
 				n.Name, len(only), n.Name)
 		}
 	}
+	if force {
+		if err := ns.forgetPoints(ctx, id, func(*cluster.Entry) bool { return true }); err != nil {
+			return err
+		}
+	}
 	return ns.Evict(ctx, n, force, away)
+}
+
+// forgetPoints keeps the selected sandboxes of a node from returning to their recovery points.
+func (ns *Manager) forgetPoints(ctx context.Context, node types.NodeID, selected func(*cluster.Entry) bool) error {
+	for _, id := range ns.cluster.Index.OnNode(node, selected) {
+		if err := ns.cluster.Points.Delete(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // killAll kills all sandboxes on a reachable node.
@@ -149,6 +169,9 @@ func (ns *Manager) deleteNodeRecords(ctx context.Context, id types.NodeID) error
 	ns.updateFormat(0)
 	ns.migration.Replication.Forget(id)
 	for _, box := range ns.cluster.Index.OnNode(id, func(*cluster.Entry) bool { return true }) {
+		if ns.cluster.Points.Has(box) {
+			continue // the replication loop recovers it, now that its node cannot return
+		}
 		ns.cluster.Tombstone(box, "its node was removed from the cluster")
 		ns.cluster.Orphans.Ended(box)
 	}

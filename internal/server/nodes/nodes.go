@@ -86,5 +86,6 @@ func (ns *Manager) Run(ctx context.Context) {
 	loops.Go(func() { ns.watchNodes(ctx) })
 	loops.Go(func() { ns.runDrains(ctx) })
 	loops.Go(func() { ns.expireCordons(ctx) })
+	loops.Go(func() { ns.removeEvacuated(ctx) })
 	loops.Wait()
 }

@@ -87,6 +87,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		n.Engines = append(n.Engines, e.GetName())
 		n.FiltersEgress = n.FiltersEgress || slices.Contains(e.GetCapabilities(), types.CapabilityEgress)
 		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
+		n.Recovers = n.Recovers || slices.Contains(e.GetCapabilities(), types.CapabilityRecovery)
 		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {
 			if n.EngineVersions == nil {
@@ -115,9 +116,10 @@ func missingEngines(reported map[string]string) (out map[string]string) {
 
 // heartbeat records a node's heartbeat and emits an event if its disk pressure changed. It reports whether the node was down.
 func (ns *Manager) heartbeat(ctx context.Context, node types.NodeID, req *nodev1.ReportRequest, now time.Time) (back bool, err error) {
-	had := ns.cluster.Nodes.DiskPressure(node)
+	had, evacuating := ns.cluster.Nodes.DiskPressure(node), ns.cluster.Nodes.IsEvacuating(node)
 	if back, err = ns.cluster.Nodes.Heartbeat(node, req.GetEpoch(), req.GetLoad(), now); err == nil {
 		ns.emitDiskEvent(ctx, node, had)
+		ns.emitEvacuationEvent(ctx, node, evacuating)
 		if req.GetStopping() {
 			ns.cluster.Nodes.MarkStopping(node)
 		}
@@ -177,7 +179,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
-		CheckpointFormat: ns.format.current(),
+		CheckpointFormat: ns.format.current(), Evacuation: ns.evacuationProgress(node),
 	}
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
 	return resp, nil
@@ -238,7 +240,7 @@ func (ns *Manager) applyChanges(ctx context.Context, node types.NodeID, req *nod
 		if change.GetType() != "forgotten" && foreign.isForeign(ctx, &box, now) {
 			continue
 		}
-		if box.State.Ended() && ns.cluster.Records.Any(box.ID) {
+		if box.State.Ended() && (ns.cluster.Records.Any(box.ID) || ns.cluster.Points.Has(box.ID)) {
 			t.over = append(t.over, migration.Ending{ID: box.ID, Node: node, Killed: change.GetType() == "killed"})
 		}
 		ns.applyChange(change.GetType(), &cluster.Entry{Sandbox: box, Sequence: change.GetSequence(), Epoch: req.GetEpoch()}, now)
@@ -297,7 +299,7 @@ func (ns *Manager) applyChange(change string, e *cluster.Entry, now time.Time) {
 func (ns *Manager) markMissing(node types.NodeID, epoch int64, named map[types.SandboxID]struct{}, now time.Time) []cluster.Event {
 	missing := ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool {
 		switch _, ok := named[e.Sandbox.ID]; {
-		case ok || e.Sandbox.State.Ended() && !cluster.IsLostWithNode(e) || ns.cluster.Records.IsLostAtHome(e.Sandbox.ID):
+		case ok || isOver(e) || ns.cluster.Records.IsLostAtHome(e.Sandbox.ID):
 		case !ns.reportMayPredate(e, epoch, now):
 			return true
 		case ns.cluster.Limits.Standalone: // the next full report may be far off
@@ -308,10 +310,10 @@ func (ns *Manager) markMissing(node types.NodeID, epoch int64, named map[types.S
 	var events []cluster.Event
 	for _, id := range missing {
 		ns.cluster.Index.Change(id, now, func(e *cluster.Entry) bool {
-			if e.Sandbox.NodeID != node || e.Sandbox.State.Ended() && !cluster.IsLostWithNode(e) || ns.reportMayPredate(e, epoch, now) {
+			if e.Sandbox.NodeID != node || isOver(e) || ns.reportMayPredate(e, epoch, now) {
 				return false
 			}
-			e.StateBeforeLoss = ""
+			e.StateBeforeLoss, e.Sandbox.RecoveryPoint = "", types.RecoveryPoint{}
 			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateLost, cluster.LostReason, now.UTC()
 			if ns.cluster.Limits.Standalone { // it ended or moved while this control plane was not watching
 				e.Sandbox = cluster.AsDeleted(&e.Sandbox)
@@ -322,6 +324,11 @@ func (ns *Manager) markMissing(node types.NodeID, epoch int64, named map[types.S
 		})
 	}
 	return events
+}
+
+// isOver reports whether a sandbox has ended, and its node has nothing from which it could return.
+func isOver(e *cluster.Entry) bool {
+	return e.Sandbox.State.Ended() && !cluster.IsLostWithNode(e) && !e.Sandbox.Recoverable()
 }
 
 // reportAge is the maximum age of a report on arrival.
@@ -344,6 +351,11 @@ func changeEvent(change *nodev1.Change, box types.Sandbox, now time.Time) cluste
 	}
 	if e.Type == "started" || e.Type == "resumed" {
 		e.Fields["milli_cpu"], e.Fields["memory_bytes"] = strconv.FormatInt(box.Resources.MilliCPU, 10), strconv.FormatInt(box.Resources.MemoryBytes, 10)
+	}
+	if e.Type == "recovered" {
+		e.Fields["recovered_from"] = box.RecoveredFrom.UTC().Format(time.RFC3339)
+	} else if box.RecoveryPoint.Exists() && (e.Type == "checkpointed" || box.Recoverable()) {
+		e.Fields["recovery_point_at"] = box.RecoveryPoint.At.UTC().Format(time.RFC3339)
 	}
 	if e.Type == "timeout_set" && !box.EndAt.IsZero() {
 		e.Fields["end_at"] = box.EndAt.UTC().Format(time.RFC3339)

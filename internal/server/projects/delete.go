@@ -32,7 +32,7 @@ func (ps *Manager) Delete(ctx context.Context, name string) error {
 	}
 	ps.cluster.Quotas.Set(p, types.Quota{})
 	ps.cluster.Emit(ctx, cluster.Event{Type: "project_deleted", Message: fmt.Sprintf("project %s deleted", p), Fields: map[string]string{"name": p.String()}})
-	return nil
+	return ps.storeDefaults(context.WithoutCancel(ctx), p, types.SandboxDefaults{})
 }
 
 func (ps *Manager) checkEmpty(ctx context.Context, p types.Project) error {

@@ -38,6 +38,7 @@ type Records interface {
 // Manager manages the projects of a cluster. It is safe for concurrent use.
 type Manager struct {
 	records   Records
+	defaults  cluster.Documents
 	usage     UsageRecords
 	cluster   *cluster.Cluster
 	templates *templates.Manager
@@ -67,13 +68,15 @@ type Config struct {
 	Workshops workshops
 	// Records is nil on a node, which then assumes that every project exists and cannot change any.
 	Records Records
+	// Defaults stores the defaults of projects. It is nil on a node.
+	Defaults cluster.Documents
 	// Usage may be nil, which disables the usage history.
 	Usage UsageRecords
 }
 
 // New returns the project manager of a cluster.
 func New(cl *cluster.Cluster, cat *templates.Manager, disks *volumes.Manager, keys *apikeys.Manager, cfg Config) *Manager {
-	return &Manager{records: cfg.Records, usage: cfg.Usage, cluster: cl, templates: cat, volumes: disks, keys: keys, users: cfg.Users, networks: cfg.Networks, vms: cfg.VMs, images: cfg.Images, workshops: cfg.Workshops}
+	return &Manager{records: cfg.Records, defaults: cfg.Defaults, usage: cfg.Usage, cluster: cl, templates: cat, volumes: disks, keys: keys, users: cfg.Users, networks: cfg.Networks, vms: cfg.VMs, images: cfg.Images, workshops: cfg.Workshops}
 }
 
 // Project is a project record with its resource counts and quota.
@@ -85,11 +88,13 @@ type Project struct {
 	Use   types.QuotaUse
 	// Ceiling is nil if the project has no outbound ceiling.
 	Ceiling *types.EgressCeiling
+	// Defaults apply to its new sandboxes.
+	Defaults types.SandboxDefaults
 }
 
 // withUsage adds the counts, the quota and the current usage to a project record.
 func (ps *Manager) withUsage(r types.ProjectRecord, h Counts) Project {
-	out := Project{ProjectRecord: r, Counts: h, Ceiling: ps.cluster.Ceilings.Of(r.Name)}
+	out := Project{ProjectRecord: r, Counts: h, Ceiling: ps.cluster.Ceilings.Of(r.Name), Defaults: ps.cluster.Defaults.Of(r.Name)}
 	out.Quota, out.Use = ps.cluster.Quotas.Of(r.Name)
 	return out
 }

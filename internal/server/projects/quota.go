@@ -26,8 +26,8 @@ func (ps *Manager) Load(ctx context.Context) error {
 	for p, q := range all {
 		ps.cluster.Quotas.Set(p, q)
 	}
-	if ps.usage == nil {
-		return nil
+	if err := ps.loadDefaults(ctx); err != nil || ps.usage == nil {
+		return err
 	}
 	runs, err := ps.usage.CountedRuns(ctx)
 	if err != nil { // only affects guests that are running now

@@ -106,7 +106,7 @@ func (c *IndexCopy) Follow(feed io.Reader) error {
 
 func (c changes) apply(entries []*cluster.Entry) {
 	for _, e := range entries {
-		if c[e.Sandbox.ID] = e; e.Sandbox.State.Ended() && !cluster.IsLostWithNode(e) {
+		if c[e.Sandbox.ID] = e; e.Sandbox.State.Ended() && !cluster.IsLostWithNode(e) && !e.Sandbox.Recoverable() {
 			delete(c, e.Sandbox.ID)
 		}
 	}

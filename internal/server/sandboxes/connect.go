@@ -24,6 +24,8 @@ type ConnectRequest struct {
 	Cold bool
 	// AutoPause, if set, changes whether the timeout pauses the sandbox.
 	AutoPause *bool
+	// interrupted resumes only an interrupted sandbox, with the time that it had left.
+	interrupted bool
 }
 
 // Connect returns a running sandbox, resuming it if necessary. It only ever extends the timeout of one that is already running. It waits
@@ -93,6 +95,7 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	c.leaveFullDisk(ctx, &h.Sandbox)
+	c.awaitEvacuation(ctx, &h.Sandbox)
 	if err := c.joinVolumes(ctx, &h.Sandbox); err != nil {
 		return types.Sandbox{}, false, err
 	}
@@ -158,7 +161,7 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.Resume(ctx, &agentv1.ResumeRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
-			Permitted: permitted,
+			Permitted: permitted, Interrupted: req.interrupted,
 		})
 		return err
 	})

@@ -146,6 +146,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
 		return createSpec{}, err
 	}
+	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery))
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(template, build, resolved)
 	if err != nil {
@@ -193,6 +194,9 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 		req.MadeOn = &types.Compatibility{EngineVersion: b.MadeOn.EngineVersion}
 	}
 	req.MadeOn = req.MadeOn.WithRules(wire.EgressFromWire(msg.GetEgress()))
+	if box := (types.Sandbox{Metadata: msg.GetMetadata()}); box.CheckpointEvery() > 0 {
+		req.MadeOn = req.MadeOn.WithRecovery()
+	}
 	if err := cluster.TemplateConstraints(&req, t); err != nil {
 		return req, err
 	}
@@ -213,7 +217,7 @@ func (c *Manager) validate(req *CreateRequest) error {
 	if req.AutoResume && req.AutoPause && req.AutoPauseKind == types.CheckpointFiles {
 		return errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
 	}
-	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
+	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), checkInterval(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
 }
 
 // ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.

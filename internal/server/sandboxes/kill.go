@@ -39,7 +39,11 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	if err := c.cluster.WithdrawReplicas(ctx, id); err != nil { // prevent a recovery
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
 	}
-	if c.cluster.Nodes.IsDown(box.NodeID) && box.State != types.StateFailed || isStuck(c.cluster, box) {
+	if err := c.cluster.Points.Delete(ctx, id); err != nil {
+		return fmt.Errorf("kill sandbox %s: %w", id, err)
+	}
+	mayReturn := box.State != types.StateFailed || box.Recoverable()
+	if c.cluster.Nodes.IsDown(box.NodeID) && mayReturn || !c.cluster.Nodes.Has(box.NodeID) || isStuck(c.cluster, box) {
 		return c.cluster.KillLater(ctx, box)
 	}
 	mayDefer := !c.cluster.Limits.Standalone && len(box.Volumes) == 0 // its volumes would be free while it still writes to them

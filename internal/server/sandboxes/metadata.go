@@ -42,6 +42,9 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 	if err != nil {
 		return types.Sandbox{}, err
 	}
+	if n, _ := c.cluster.Nodes.Record(h.Sandbox.NodeID); changes[types.KeyCheckpointEvery] != "" && !n.Recovers {
+		return types.Sandbox{}, errdefs.Unsupportedf("node %s runs an earlier version, which has no recovery points: upgrade it", n.Name)
+	}
 	resp, err := h.Agent.SetMetadata(ctx, &agentv1.SetMetadataRequest{Id: string(id), Metadata: metadata})
 	if err = wire.FromNode(h.Sandbox.NodeID, err); errors.Is(err, errdefs.ErrUnsupported) {
 		err = errdefs.Unsupportedf("node %s runs an earlier version: upgrade it", c.cluster.Nodes.NameOf(h.Sandbox.NodeID))
@@ -54,7 +57,7 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 
 // checkReservedKeys rejects a key with Cloister's prefix that has no meaning, such as a misspelled one.
 func checkReservedKeys(metadata map[string]string) error {
-	settable := []string{types.KeyEngine, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
+	settable := []string{types.KeyCheckpointEvery, types.KeyEngine, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
 	for key := range metadata {
 		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat
 		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {
@@ -84,12 +87,12 @@ func mergeMetadata(old, changes map[string]string) (map[string]string, error) {
 	out := make(map[string]string)
 	maps.Copy(out, old)
 	for key, value := range changes {
-		if strings.HasPrefix(key, types.LabelPrefix) && value != old[key] { // they decide the owner, the network and the placement
+		if strings.HasPrefix(key, types.LabelPrefix) && key != types.KeyCheckpointEvery && value != old[key] { // they decide the owner, the network and the placement
 			return nil, errdefs.Invalidf("metadata %.80q: keys that start with %s are fixed at creation", key, types.LabelPrefix)
 		}
 		if out[key] = value; value == "" {
 			delete(out, key)
 		}
 	}
-	return out, cluster.CheckMetadata(out)
+	return out, errors.Join(cluster.CheckMetadata(out), checkInterval(out))
 }

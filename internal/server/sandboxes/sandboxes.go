@@ -6,6 +6,7 @@ package sandboxes
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -39,6 +40,8 @@ type Manager struct {
 	Expiries *Expiries
 	// sweeps passes the checkpoints of registering nodes to Run.
 	sweeps chan sweepJob
+	// interrupted has the sandboxes that Run resumes.
+	interrupted *interruptedSet
 }
 
 // Config has the dependencies of the sandbox manager. All are required.
@@ -56,14 +59,17 @@ type Config struct {
 func New(cfg Config) *Manager {
 	return &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
-		injection: cfg.Injection, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
+		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
 	}
 }
 
-// Run deletes orphaned checkpoints and images from nodes until ctx is done. It then cancels pending auto-resumes.
+// Run resumes interrupted sandboxes, and deletes orphaned checkpoints and images from nodes, until ctx is done. It then cancels pending auto-resumes.
 func (c *Manager) Run(ctx context.Context) {
 	defer c.wakes.Close(errdefs.Unavailablef("the server is stopping"))
+	var loops sync.WaitGroup
+	loops.Go(func() { c.resumeInterrupted(ctx) })
 	c.runSweeps(ctx)
+	loops.Wait()
 }
 
 // Prune evicts stale activity.

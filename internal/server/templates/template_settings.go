@@ -26,6 +26,8 @@ type TemplateChange struct {
 	Tolerations  *string
 	// IdleTimeout makes the timeouts of its sandboxes count from their last activity.
 	IdleTimeout *bool
+	// CheckpointEvery is the interval between the recovery points of its sandboxes. Empty means that of their project.
+	CheckpointEvery *string
 	// Engine runs its sandboxes. Empty means the default engine.
 	Engine *string
 	// Egress are its default outbound rules. Empty lists remove them.
@@ -47,7 +49,7 @@ func (c *Manager) ChangeTemplate(ctx context.Context, ref string, change Templat
 // ChangeTemplateAs changes a template atomically, for a caller with the given role in the cluster. Errors: ErrNotFound, ErrInvalid.
 func (c *Manager) ChangeTemplateAs(ctx context.Context, ref string, change TemplateChange, by types.KeyRole) (types.Template, error) {
 	if change == (TemplateChange{}) {
-		return types.Template{}, errdefs.Invalidf("no change specified: set at least one of public, placement, node_selector, node_affinity, tolerations, idle_timeout, engine and egress")
+		return types.Template{}, errdefs.Invalidf("no change specified: set at least one of public, placement, node_selector, node_affinity, tolerations, idle_timeout, checkpoint_every, engine and egress")
 	}
 	t, _, err := c.Resolve(ctx, ref)
 	if err != nil {
@@ -75,6 +77,12 @@ func (h *TemplateChange) apply(t *types.Template, by types.KeyRole, now time.Tim
 			return err
 		}
 		next.Engine = engine
+	}
+	if h.CheckpointEvery != nil {
+		if _, err := types.ParseCheckpointInterval(*h.CheckpointEvery); err != nil {
+			return err
+		}
+		next.CheckpointEvery = *h.CheckpointEvery
 	}
 	if h.Egress != nil {
 		rules, err := types.NewEgressRules(h.Egress.Allow, h.Egress.Deny, true)

@@ -156,16 +156,18 @@ func (vs *Manager) find(ctx context.Context, ref string) (types.VM, error) {
 }
 
 // CountOnNode returns the number of VMs whose disks are on a node.
-func (vs *Manager) CountOnNode(id types.NodeID) int {
-	n := 0
+func (vs *Manager) CountOnNode(id types.NodeID) int { return len(vs.NamesOnNode(id)) }
+
+// NamesOnNode returns the names of those VMs.
+func (vs *Manager) NamesOnNode(id types.NodeID) (names []string) {
 	if vs.cfg.Records != nil {
 		for _, v := range vs.cfg.Records.VMs() {
 			if v.Node == id {
-				n++
+				names = append(names, v.Name)
 			}
 		}
 	}
-	return n
+	return names
 }
 
 // findUsable is find for a VM that exists on a node and is not being removed.

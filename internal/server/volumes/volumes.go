@@ -293,16 +293,18 @@ func (s *Manager) withStatus(scope types.Scope, v types.Volume, users []User) Vo
 }
 
 // CountLostWith returns the number of volumes that would be lost with a node.
-func (s *Manager) CountLostWith(node types.NodeID) int {
-	n := 0
+func (s *Manager) CountLostWith(node types.NodeID) int { return len(s.LostWith(node)) }
+
+// LostWith returns the names of those volumes.
+func (s *Manager) LostWith(node types.NodeID) (names []string) {
 	if s.cfg.Records != nil {
 		for _, v := range s.cfg.Records.Volumes() {
 			if v.Node == node && v.NodeLocal() && !v.Recoverable() {
-				n++
+				names = append(names, v.Name)
 			}
 		}
 	}
-	return n
+	return names
 }
 
 // Remove deletes a volume and its files. If it is interrupted, the next call finishes the removal.

@@ -459,6 +459,16 @@ Error:
   code: The HTTP status.
   error_code: A machine-readable reason, for errors that the status does not identify. Usually absent.
 
+EvacuateNode:
+  _: Options for evacuating a node.
+  deadline_seconds: "Time limit, at most 3600. Default: 90."
+
+Evacuation:
+  _: The result of an evacuation. It is complete if nothing remains.
+  sandboxes: IDs of the sandboxes that another node or the bucket has now.
+  vms: IDs of the VMs that were shut down.
+  remaining: What would be lost with the node's disk.
+
 Event:
   _: An event.
   project: The project that it occurred in. Cluster events belong to `default`.
@@ -655,6 +665,7 @@ ProbedNode:
 
 Project:
   _: A project with its resource counts.
+  checkpoint_every: The default interval between the recovery points of its sandboxes.
   created_at: Absent for the built-in project `default`.
   created_by: ID of the key that created it. Absent for root on the server.
   sandboxes: Running and paused sandboxes.
@@ -710,12 +721,21 @@ Quota:
 RecordBackup:
   _: Where a backup was stored.
 
+RecoverSandbox:
+  _: Options for recovering a sandbox.
+  timeout_seconds: "Timeout from now; -1 for none. Default: its original timeout."
+
 RecoverVM:
   _: Options for recovering an orphaned VM.
   name: "Default: its previous name."
 
 RecoveryCodes:
   _: Single-use codes for signing in without the authenticator app.
+
+Remaining:
+  _: Something that only an evacuated node has.
+  kind: {enum: [sandbox, snapshot, vm, volume]}
+  id: The ID of a sandbox or a snapshot, or the name of a VM or a volume.
 
 RemovedUser:
   _: What was revoked with a deleted user, and what remains.
@@ -788,13 +808,17 @@ Sandbox:
     description: What the pause saved.
     enum: [memory, files]
   paused_bytes: Disk space that the saved state uses.
+  recovery_point_at: The time of the saved state to which it can return if its guest is lost. Absent while it is paused.
+  recovered_at: When it last returned to a recovery point.
+  recovered_from: The time of that recovery point. What it did between that time and the failure is lost.
+  interrupted: The shutdown or the failure of its host has paused it, and the server will resume it.
   access_token: Authenticates to the guest agent. Only in responses for a single sandbox.
   volumes: Volumes that are mounted for its lifetime.
   network_address: Its fixed address in its network. The metadata key cloister.dev/network selects the network.
 
 SandboxChange:
   _: Changes to a running sandbox.
-  metadata: The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change.
+  metadata: The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change, except cloister.dev/checkpoint-every.
 
 Schedule:
   _: The nodes that could run a sandbox.
@@ -935,6 +959,7 @@ Taint:
 
 Template:
   _: "What sandboxes start from: a set of names, and a build for each tag."
+  checkpoint_every: The interval between the recovery points of its sandboxes.
   project: The project that owns it.
   kind: {enum: [template, snapshot]}
   tags: The build of each tag. A name without a tag means the tag `default`.
@@ -995,9 +1020,11 @@ UpdateNode:
 
 UpdateProject:
   _: Changes to a project.
+  checkpoint_every: The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none.
 
 UpdateTemplate:
   _: Changes to a template. Omitted fields are unchanged.
+  checkpoint_every: The interval between the recovery points of its new sandboxes, such as 5m, or off. Empty for that of their project.
   placement: "How many nodes fetch it in advance: on_demand, all, or a number of at least 1. Empty for the cluster's default."
   node_selector: A label selector that nodes must match.
   node_affinity: Node preferences, as SELECTOR*WEIGHT;...

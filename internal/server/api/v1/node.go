@@ -55,9 +55,16 @@ func nodeRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "DELETE", Path: "/v1/nodes/{id}", Handle: h.remove, Permission: rbac.OperateCluster,
 			ID: "removeNode", Summary: "Remove a node from the cluster.",
-			Description: "Its paused sandboxes are first recovered from their replicas.",
+			Description: "Its paused sandboxes are first recovered from their replicas. If it is down, the others return to their replicated recovery points.",
 			Params:      []httpio.Param{nodeParam, httpio.QueryParam[bool]("force", "Remove the node even if it has sandboxes, and kill them.")},
 			Responses:   httpio.NoContent(), Errors: []int{400, 404, 409},
+		},
+		{
+			Method: "POST", Path: "/v1/nodes/{id}/evacuate", Handle: h.evacuate, Permission: rbac.OperateCluster,
+			ID: "evacuateNode", Summary: "Save a node's sandboxes on other nodes or in the bucket, and shut down its VMs.",
+			Description: "The request returns by the deadline. The node then starts nothing until it is uncordoned or its daemon restarts.",
+			Params:      []httpio.Param{nodeParam},
+			Request:     httpio.JSONBody[client.EvacuateNodeRequest]().OrEmpty(), Responses: httpio.OK[client.Evacuation](), Errors: []int{400, 404, 501, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/nodes/{id}/drain", Handle: h.drain, Permission: rbac.OperateCluster,

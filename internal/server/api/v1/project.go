@@ -49,7 +49,7 @@ func projectRoutes(s *server.Server) []httpio.Route {
 		},
 		{
 			Method: "PATCH", Path: "/v1/projects/{name}", Handle: h.update, Permission: rbac.AdminCluster,
-			ID: "updateProject", Summary: "Update a project's quota.",
+			ID: "updateProject", Summary: "Update a project's quota, or the defaults of its sandboxes.",
 			Description: "Running sandboxes are not affected.",
 			Params:      []httpio.Param{projectParam},
 			Request:     httpio.JSONBody[client.UpdateProjectRequest](), Responses: httpio.OK[client.Project](), Errors: []int{400, 404},
@@ -126,7 +126,15 @@ func (h *projectHandler) update(w http.ResponseWriter, r *http.Request) error {
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
-	p, err := h.projects.SetQuota(r.Context(), r.PathValue("name"), projects.QuotaChange(body.Quota))
+	var p projects.Project
+	defaults := projects.DefaultsChange{CheckpointEvery: body.CheckpointEvery}
+	err := defaults.Check()
+	if err == nil && (body.Quota != client.QuotaUpdate{} || defaults == projects.DefaultsChange{}) {
+		p, err = h.projects.SetQuota(r.Context(), r.PathValue("name"), projects.QuotaChange(body.Quota))
+	}
+	if err == nil && (defaults != projects.DefaultsChange{}) {
+		p, err = h.projects.SetDefaults(r.Context(), r.PathValue("name"), defaults)
+	}
 	if err != nil {
 		return err
 	}
@@ -166,7 +174,7 @@ func (h *projectHandler) setCeiling(w http.ResponseWriter, r *http.Request) erro
 func projectToWire(p projects.Project) client.Project {
 	return client.Project{
 		Name: p.Name.String(), Description: p.Description, CreatedAt: p.CreatedAt, CreatedBy: p.CreatedBy,
-		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling),
+		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling), CheckpointEvery: p.Defaults.CheckpointEvery,
 		Sandboxes: p.Sandboxes, Templates: p.Templates, Snapshots: p.Snapshots, Volumes: p.Volumes, Networks: p.Networks, VMs: p.VMs, Images: p.Images, Workshops: p.Workshops, Keys: p.Keys, Users: p.Users,
 	}
 }

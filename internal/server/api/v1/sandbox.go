@@ -88,6 +88,13 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Request:     httpio.JSONBody[client.ResumeSandboxRequest]().OrEmpty(), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/sandboxes/{id}/recover", Handle: h.recover, Permission: rbac.UseProject,
+			ID: "recoverSandbox", Summary: "Return a lost or failed sandbox to its recovery point, and resume it.",
+			Description: "The sandbox keeps its ID. What it did after recovery_point_at is lost.",
+			Params:      []httpio.Param{sandboxParam},
+			Request:     httpio.JSONBody[client.RecoverSandboxRequest]().OrEmpty(), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/fork", Handle: h.fork, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"},
 			ID: "forkSandbox", Summary: "Fork a running sandbox.",
 			Description: "The source continues to run. Each fork succeeds or fails independently.",

@@ -1,0 +1,158 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+// A recovery point is replicated like the checkpoint of a paused sandbox, but gets a point record. Nothing is recovered from that while the
+// guest may run. The guest is certainly dead once its node has left the cluster, or responds that it no longer has it. The record is then
+// promoted to a replica record.
+
+// recordOf returns the record that names a sandbox's newest copies.
+func (v *copyView) recordOf(id types.SandboxID) types.Replica {
+	if r, ok := v.records[id]; ok {
+		return r
+	}
+	return v.points[id].Replica
+}
+
+// pointRecords plans the upkeep and the promotion of point records.
+func (p *copyPlan) pointRecords() {
+	for id, r := range p.points {
+		if kind := p.pointJob(id, &r); kind != "" && !p.add(Job{kind: kind, replica: r.Replica}) {
+			return
+		}
+	}
+}
+
+// pointJob returns the job that a point record needs, or "".
+func (p *copyPlan) pointJob(id types.SandboxID, r *cluster.PointRecord) jobKind {
+	box, indexed := p.sandbox(id)
+	replica, replicated := p.records[id]
+	home := p.node(p.homeOf(id))
+	dead := home == nil || home.ready && (!indexed || box.State.Ended() && !box.Recoverable())
+	switch {
+	case p.restoring, replicated && replica.Sandbox != nil:
+	case replicated, box.State == types.StateDeleted, dead && !p.hasCopy(&r.Replica):
+		return jobDeletePoint
+	case dead:
+		return jobPromotePoint
+	case indexed && (r.Unsaved || !sameSettings(&box, r.Sandbox)):
+		return jobSavePoint
+	}
+	return ""
+}
+
+// hasCopy reports whether a node or the bucket may still have the checkpoint of a record.
+func (p *copyPlan) hasCopy(r *types.Replica) bool {
+	return r.Bucket && p.limits.Bucket || slices.ContainsFunc(r.Holders, func(id types.NodeID) bool {
+		n := p.node(id)
+		return n != nil && n.holds(r.Checkpoint)
+	})
+}
+
+// sameSettings compares the settings that a recovery must not revert, and that can change while a sandbox runs.
+func sameSettings(a, b *types.Sandbox) bool {
+	return a.AutoPause == b.AutoPause && a.AllowInternet == b.AllowInternet && a.EndAt.IsZero() == b.EndAt.IsZero() &&
+		reflect.DeepEqual(a.Egress, b.Egress) && reflect.DeepEqual(a.Metadata, b.Metadata)
+}
+
+// isSuperseded reports whether a node has a newer recorded recovery point than the checkpoint.
+func (p *copyPlan) isSuperseded(n *nodeView, checkpoint string) bool {
+	id, _ := wire.ParsePauseID(checkpoint)
+	r, ok := p.points[id]
+	_, has := n.replicas[r.Checkpoint]
+	return ok && has && !r.Unsaved && isOlder(checkpoint, r.Checkpoint)
+}
+
+// isOlder reports whether a checkpoint precedes another of the same sandbox.
+func isOlder(checkpoint, than string) bool {
+	_, a := wire.ParsePauseID(checkpoint)
+	_, b := wire.ParsePauseID(than)
+	return a < b
+}
+
+// withCurrentSettings returns a point record with the settings and the generation from the index, if it has the sandbox.
+func (mg *Migrator) withCurrentSettings(r types.Replica) types.Replica {
+	if box, ok := mg.cluster.Index.Get(r.ID); ok && box.Generation >= r.Sandbox.Generation && box.State != types.StateDeleted {
+		box.RecoveryPoint = r.Sandbox.RecoveryPoint
+		r.Sandbox = &box
+	}
+	r.Generation, r.Home = r.Sandbox.Generation, mg.cluster.HomeOf(r.ID)
+	return r
+}
+
+// publishPoint stores a point record, unless that of a newer point exists.
+func (mg *Migrator) publishPoint(ctx context.Context, r types.Replica) error {
+	return mg.cluster.Points.Update(ctx, r.ID, func(old cluster.PointRecord) *types.Replica {
+		if _, indexed := mg.cluster.Index.Get(r.ID); !indexed || old.ID != "" && isOlder(r.Checkpoint, old.Checkpoint) {
+			return nil
+		}
+		old.Generation = r.Generation // a point stays the same while the sandbox's generation rises
+		mergeCopies(&r, &old.Replica)
+		r = mg.withCurrentSettings(r)
+		return &r
+	})
+}
+
+// deletePoint deletes a point record that the planner has found obsolete.
+func (mg *Migrator) deletePoint(ctx context.Context, r types.Replica) error {
+	release, ok := mg.cluster.Locks.Try(r.ID)
+	if !ok {
+		return nil
+	}
+	defer release()
+	box, _ := mg.cluster.Index.Get(r.ID)
+	_, replicated := mg.cluster.Records.Replica(r.ID)
+	removed := !mg.cluster.Nodes.Has(mg.cluster.HomeOf(r.ID))
+	if !replicated && !removed && box.ID != "" && !box.State.Ended() {
+		return nil // it has resumed since the plan
+	}
+	if err := mg.cluster.Points.Delete(ctx, r.ID); err != nil || replicated {
+		return err
+	}
+	if removed {
+		mg.cluster.Tombstone(r.ID, "its node was removed from the cluster")
+	}
+	mg.cluster.Orphans.Ended(r.ID)
+	return nil
+}
+
+// promotePoint permits the recovery of a sandbox from its point record. Errors: ErrConflict if a node may still have the sandbox.
+func (mg *Migrator) promotePoint(ctx context.Context, r types.Replica) error {
+	release, ok := mg.cluster.Locks.Try(r.ID)
+	if !ok {
+		return nil
+	}
+	defer release()
+	current, ok := mg.cluster.Points.Get(r.ID)
+	if !ok || mg.cluster.Index.IsDeleted(r.ID) || mg.cluster.Records.KillPending(r.ID) || len(mg.cluster.Orphans.Of(r.ID)) > 0 {
+		return errdefs.Conflictf("sandbox %s was killed, or a node has a copy from a move", r.ID)
+	}
+	r = mg.withCurrentSettings(current.Replica)
+	if mg.cluster.Nodes.Has(r.Home) {
+		box, known, err := mg.getFromNode(ctx, r.ID, r.Home)
+		if err != nil {
+			return err
+		}
+		if known && (!box.State.Ended() || box.State == types.StateDeleted || box.Recoverable()) {
+			return errdefs.Conflictf("sandbox %s is %s on node %s", r.ID, box.State, r.Home)
+		}
+		r.Generation = max(r.Generation, box.Generation)
+	}
+	r.MadeOn, r.At = r.MadeOn.WithRules(r.Sandbox.Egress).WithRecovery(), time.Now().UTC()
+	if err := mg.cluster.Replicas.CreateReplica(ctx, r); err != nil {
+		return errors.Join(err, mg.cluster.ReloadReplica(ctx, r.ID))
+	}
+	mg.cluster.Records.SetReplica(r.ID, &r)
+	return nil
+}

@@ -1,0 +1,175 @@
+package sandboxes
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+const (
+	// maxResumesPerNode limits the concurrent resumes of interrupted sandboxes on a node.
+	maxResumesPerNode = 8
+	// A failed resume is retried after a delay that doubles between these limits.
+	minResumeRetry, maxResumeRetry = time.Second, 10 * time.Minute
+	// evacuationWait is how long a resume waits for an evacuation to move its sandbox.
+	evacuationWait = 20 * time.Second
+)
+
+// interruptedSet has the sandboxes that the shutdown or the failure of a host has paused.
+type interruptedSet struct {
+	// changed has capacity 1.
+	changed chan struct{}
+
+	// mu is acquired under the index's lock.
+	mu      sync.Mutex
+	waiting map[types.SandboxID]*resumeAttempts
+	active  map[types.NodeID]int
+}
+
+type resumeAttempts struct {
+	node     types.NodeID
+	inFlight bool
+	failures int
+	retryAt  time.Time
+}
+
+func watchInterrupted(index *cluster.Index) *interruptedSet {
+	s := &interruptedSet{changed: make(chan struct{}, 1), waiting: map[types.SandboxID]*resumeAttempts{}, active: map[types.NodeID]int{}}
+	index.Watch(func(e *cluster.Entry) { s.observe(&e.Sandbox) })
+	return s
+}
+
+func (s *interruptedSet) observe(box *types.Sandbox) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch known := s.waiting[box.ID]; {
+	case !box.Interrupted || box.State.Ended():
+		delete(s.waiting, box.ID)
+	case known == nil || known.node != box.NodeID:
+		s.waiting[box.ID] = &resumeAttempts{node: box.NodeID}
+		s.notify()
+	}
+}
+
+func (s *interruptedSet) notify() {
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+}
+
+// nodes returns the nodes that have interrupted sandboxes.
+func (s *interruptedSet) nodes() map[types.NodeID]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := map[types.NodeID]bool{}
+	for _, a := range s.waiting {
+		out[a.node] = true
+	}
+	return out
+}
+
+// take marks the sandboxes that are due on the usable nodes as in flight, and returns them.
+func (s *interruptedSet) take(usable map[types.NodeID]bool, now time.Time) map[types.SandboxID]*resumeAttempts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	due := map[types.SandboxID]*resumeAttempts{}
+	for id, a := range s.waiting {
+		if usable[a.node] && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < maxResumesPerNode {
+			s.active[a.node]++
+			a.inFlight, due[id] = true, a
+		}
+	}
+	return due
+}
+
+// finish records the end of an attempt, and returns how many have ended. After a success, the sandbox has already left the set.
+func (s *interruptedSet) finish(a *resumeAttempts, now time.Time) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.active[a.node]--; s.active[a.node] == 0 {
+		delete(s.active, a.node)
+	}
+	a.inFlight, a.retryAt = false, now.Add(min(minResumeRetry<<min(a.failures, 16), maxResumeRetry))
+	a.failures++
+	s.notify()
+	return a.failures
+}
+
+// resumeInterrupted resumes the interrupted sandboxes until ctx is done. The server does that rather than the node, because only it knows
+// the quotas, the ceilings, and whether another node has recovered the sandbox.
+func (c *Manager) resumeInterrupted(ctx context.Context) {
+	if c.cluster.Limits.Standalone {
+		return
+	}
+	var resumes sync.WaitGroup
+	defer resumes.Wait()
+	tick := time.NewTicker(minResumeRetry / 2)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-c.interrupted.changed:
+		}
+		usable := c.interrupted.nodes()
+		for node := range usable { // after a restore, the records may not show a later recovery
+			usable[node] = !c.cluster.Restoring.Load() && c.cluster.Nodes.IsReporting(node) && !c.cluster.Nodes.IsEvacuating(node)
+		}
+		for id, a := range c.interrupted.take(usable, time.Now()) {
+			resumes.Go(func() {
+				err := c.resumeOne(ctx, id)
+				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)
+			})
+		}
+	}
+}
+
+// resumeOne resumes an interrupted sandbox. If its node is full, it moves the sandbox for the next attempt.
+func (c *Manager) resumeOne(ctx context.Context, id types.SandboxID) error {
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil {
+		return err
+	}
+	_, _, err = c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: true})
+	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) != errdefs.CodeQuota && c.MoveForResume(ctx, id, h.Sandbox.NodeID) == nil {
+		return nil
+	}
+	return err
+}
+
+// reportResume logs a failed attempt. It emits one event, once the failure is more than a race with a recovery or a move.
+func (c *Manager) reportResume(ctx context.Context, id types.SandboxID, node types.NodeID, attempt int, err error) {
+	const persistent = 3
+	if err == nil || ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) {
+		return
+	}
+	c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "interrupted sandbox not resumed, retrying", slog.String("sandbox_id", string(id)), cluster.ErrAttr(err))
+	if attempt == persistent {
+		c.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", NodeID: node, SandboxID: id, Message: "it stays paused for now: " + err.Error()})
+	}
+}
+
+// awaitEvacuation waits until a paused sandbox has left a node that is being evacuated, if it has somewhere to go.
+func (c *Manager) awaitEvacuation(ctx context.Context, box *types.Sandbox) {
+	nodes := c.cluster.Nodes
+	if box.State != types.StatePaused || nodes.Evacuation(box.NodeID) < agentv1.Evacuation_EVACUATION_LEAVING || nodes.IsOnlySchedulable(box.NodeID) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, evacuationWait)
+	defer cancel()
+	for nodes.IsEvacuating(box.NodeID) && retry.Wait(ctx, 50*time.Millisecond) {
+		if now, _ := c.cluster.Index.Get(box.ID); now.NodeID != box.NodeID || now.State.Ended() {
+			return
+		}
+	}
+}

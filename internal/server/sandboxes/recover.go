@@ -1,0 +1,154 @@
+package sandboxes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
+)
+
+// checkInterval validates the checkpoint interval in a sandbox's metadata.
+func checkInterval(metadata map[string]string) error {
+	if _, err := types.ParseCheckpointInterval(metadata[types.KeyCheckpointEvery]); err != nil {
+		return fmt.Errorf("metadata %s: %w", types.KeyCheckpointEvery, err)
+	}
+	return nil
+}
+
+// withInterval returns metadata that has the default checkpoint interval, unless it has its own.
+func withInterval(metadata map[string]string, fallback string) map[string]string {
+	if d, _ := types.ParseCheckpointInterval(fallback); d == 0 || metadata[types.KeyCheckpointEvery] != "" {
+		return metadata
+	}
+	out := make(map[string]string, len(metadata)+1)
+	maps.Copy(out, metadata)
+	out[types.KeyCheckpointEvery] = fallback
+	return out
+}
+
+// Recover returns a lost or failed sandbox to its recovery point, with the same ID, and resumes it. A timeout of 0 means the sandbox's own. If
+// only the resume fails, the sandbox stays paused at that point.
+// Errors: ErrNotFound; ErrConflict if it has not ended, has no point, or its volumes or address are taken; ErrUnavailable while its guest may
+// still run; those of Connect.
+func (c *Manager) Recover(ctx context.Context, id types.SandboxID, timeout time.Duration) (types.Sandbox, error) {
+	if timeout != 0 && timeout != wire.Never {
+		if err := c.cluster.Limits.CheckTimeout(timeout, time.Second); err != nil {
+			return types.Sandbox{}, err
+		}
+	}
+	paused, err := c.returnToPoint(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	h, err := c.cluster.Resolve(ctx, id)
+	if err == nil {
+		paused, _, err = c.resume(ctx, h, ConnectRequest{Timeout: cmp.Or(timeout, ownTimeout(&paused))})
+	}
+	if err != nil {
+		return types.Sandbox{}, fmt.Errorf("sandbox %s is paused at its recovery point, but was not resumed: %w", id, err)
+	}
+	return paused, nil
+}
+
+// returnToPoint has a sandbox's node make it paused at its recovery point.
+func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID) (box types.Sandbox, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
+	defer cancel()
+	if _, err := c.Get(ctx, id); err != nil { // before the lock, which another project must not take
+		return box, err
+	}
+	release, err := c.cluster.Locks.Acquire(ctx, id)
+	if err != nil {
+		return box, err
+	}
+	defer release()
+	if box, err = c.Get(ctx, id); err != nil {
+		return box, err
+	}
+	if err := cmp.Or(cluster.CheckSandbox(id), c.checkRecoverable(&box), c.checkAddress(ctx, &box)); err != nil {
+		return box, err
+	}
+	vols, err := c.reserveAgain(ctx, &box)
+	if err != nil {
+		return box, fmt.Errorf("recover sandbox %s: %w", id, err)
+	}
+	defer func() { vols.Release(err) }()
+	agent, err := c.cluster.Agent(box.NodeID)
+	if err != nil {
+		return box, err
+	}
+	return c.cluster.WithQuota(ctx, resumeQuota(&cluster.Handle{Sandbox: box}), func() (types.Sandbox, error) {
+		resp, err := agent.RecoverSandbox(ctx, &agentv1.RecoverSandboxRequest{Id: string(id)})
+		if err != nil {
+			return types.Sandbox{}, fmt.Errorf("recover sandbox %s: %w", id, wire.FromNode(box.NodeID, err))
+		}
+		return c.cluster.IndexResponse(box.NodeID, resp.GetSandbox())
+	})
+}
+
+// checkRecoverable explains why a sandbox cannot return to a recovery point now, or returns nil.
+func (c *Manager) checkRecoverable(box *types.Sandbox) error {
+	node, replicated := c.cluster.Nodes.NameOf(box.NodeID), c.cluster.Points.Has(box.ID)
+	switch down := c.cluster.Nodes.IsDown(box.NodeID) && c.cluster.Nodes.Has(box.NodeID); {
+	case c.cluster.Limits.Standalone:
+		return errdefs.Unsupportedf("recover sandbox %s: send the request to the server", box.ID)
+	case !box.State.Ended():
+		return errdefs.Conflictf("sandbox %s is %s: only a lost or failed one can be recovered", box.ID, box.State)
+	case down && replicated:
+		return errdefs.Unavailablef("sandbox %s may still run on node %s, which is down: wait for the node, or power off its host and run `cloister node rm %[2]s`", box.ID, node)
+	case down:
+		return errdefs.Unavailablef("sandbox %s may still run on node %s, which is down, and no other node has a recovery point: wait for the node", box.ID, node)
+	case replicated && (!box.Recoverable() || !c.cluster.Nodes.Has(box.NodeID)):
+		return errdefs.Unavailablef("the recovery point of sandbox %s is waiting for a node that can restore it; retry later", box.ID)
+	case !box.Recoverable():
+		return errdefs.Conflictf("sandbox %s has no recovery point: it was never paused, and no periodic checkpoint was saved", box.ID)
+	}
+	return nil
+}
+
+// checkAddress rejects the recovery of a sandbox whose network was removed, or has given its address to another member.
+func (c *Manager) checkAddress(ctx context.Context, box *types.Sandbox) error {
+	if box.Address == "" {
+		return nil
+	}
+	name := box.Metadata[types.KeyNetwork]
+	network, err := c.networks.Get(types.InProject(ctx, box.Project), name)
+	if err != nil {
+		return errdefs.Conflictf("sandbox %s was in network %s: create that network again (%v)", box.ID, name, err)
+	}
+	if i := slices.IndexFunc(network.Members, func(m types.NetworkMember) bool { return m.Address.String() == box.Address }); i >= 0 {
+		return errdefs.Conflictf("sandbox %s had the address %s, which sandbox %s has now: kill that one first", box.ID, box.Address, network.Members[i].ID)
+	}
+	return nil
+}
+
+// reserveAgain reserves the volumes that a sandbox released when it ended, and attaches them to its node.
+func (c *Manager) reserveAgain(ctx context.Context, box *types.Sandbox) (*volumes.Reservation, error) {
+	var wanted []volumes.MountRequest
+	for _, m := range box.Volumes {
+		wanted = append(wanted, volumes.MountRequest{Volume: string(m.Volume), Path: m.Path, ReadOnly: m.ReadOnly})
+	}
+	vols, err := c.volumes.Reserve(types.InProject(ctx, box.Project), wanted)
+	switch {
+	case err != nil:
+		return nil, err
+	case vols.Node != "" && vols.Node != box.NodeID:
+		err = errdefs.Conflictf("its volumes have moved to node %s: move them back to node %s", c.cluster.Nodes.NameOf(vols.Node), c.cluster.Nodes.NameOf(box.NodeID))
+	case vols.NeedsAttach():
+		err = vols.Attach(ctx, box.NodeID)
+	}
+	if err != nil {
+		vols.Release(nil)
+		return nil, err
+	}
+	return vols, nil
+}
