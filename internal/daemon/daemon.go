@@ -15,7 +15,7 @@
 // the daemon then builds the default template and tests a sandbox before it reports ready.
 //
 // Stop order: listeners (in-flight requests finish), loops, proxy, node, link, server, store, lock. Sandboxes continue to run, and their
-// storage stays mounted.
+// storage stays mounted. If the whole host is shutting down, the node first saves its sandboxes (host_shutdown.go).
 package daemon
 
 import (
@@ -107,11 +107,13 @@ type daemon struct {
 	ready     atomic.Bool
 	// stopping is set once the daemon is shutting down.
 	stopping atomic.Bool
-	metrics  *prometheus.Registry
-	lock     *datadir.Lock
-	disk     *diskMonitor
-	systemd  systemdNotifier
-	binaries guestBinaries
+	// hostStops is set if the daemon stops because its host does.
+	hostStops atomic.Bool
+	metrics   *prometheus.Registry
+	lock      *datadir.Lock
+	disk      *diskMonitor
+	systemd   systemdNotifier
+	binaries  guestBinaries
 
 	// Roles that this process does not run are nil. A process has at most one of server and group. With group, member is the node's.
 	server *serverRole
@@ -247,7 +249,7 @@ func (d *daemon) serve(ctx context.Context) error {
 	}
 	frontCtx, stopFronts := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopFronts()
-	defer context.AfterFunc(ctx, func() { d.announceShutdown(loopCtx); d.linger(frontCtx); stopFronts() })()
+	defer context.AfterFunc(ctx, func() { d.saveIfHostStops(loopCtx); d.announceShutdown(loopCtx); d.linger(frontCtx); stopFronts() })()
 	fronts, frontCtx := errgroup.WithContext(frontCtx)
 	context.AfterFunc(loopCtx, stopFronts)
 	err := d.awaitNode(frontCtx)
@@ -258,7 +260,9 @@ func (d *daemon) serve(ctx context.Context) error {
 		fronts.Go(func() error { return bootstrap{d, d.server}.run(frontCtx) })
 		err = fronts.Wait()
 	}
-	d.log.InfoContext(ctx, "stopping; sandboxes continue to run")
+	if !d.hostStops.Load() {
+		d.log.InfoContext(ctx, "stopping; sandboxes continue to run")
+	}
 	stopLoops()
 	if loopErr := loops.Wait(); !errors.Is(loopErr, context.Canceled) {
 		err = errors.Join(err, loopErr)

@@ -105,6 +105,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err := d.buildVMs(ctx, parts, jr, &cfg); err != nil {
 		return err
 	}
+	deps.VMs = parts.vms
 	if err := d.addQEMUEngine(ctx, parts, &cfg, &deps); err != nil {
 		return err
 	}

@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"fmt"
 	"log/slog"
+	"time"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 )
@@ -34,3 +36,8 @@ func (n systemdNotifier) reloading() (done func()) {
 
 // stopping reports that the shutdown has started.
 func (n systemdNotifier) stopping() { n.send(sd.SdNotifyStopping) }
+
+// extendStop keeps systemd from killing the stopping daemon for the given time, whatever the unit's TimeoutStopSec is.
+func (n systemdNotifier) extendStop(d time.Duration, status string) {
+	n.send(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=%s", d.Microseconds(), status))
+}

@@ -99,7 +99,7 @@ func (c *Config) PlacementCount() int {
 	return n
 }
 
-// Labels returns NodeLabels as a map. Errors: ErrInvalid.
+// Labels returns NodeLabels as a map, with the label of an ephemeral node. Errors: ErrInvalid.
 func (c *Config) Labels() (map[string]string, error) {
 	out := make(map[string]string, len(c.NodeLabels))
 	for _, pair := range c.NodeLabels {
@@ -114,6 +114,9 @@ func (c *Config) Labels() (map[string]string, error) {
 			return nil, fmt.Errorf("node-labels: %.80q: %w", pair, err)
 		}
 		out[k] = v
+	}
+	if c.Ephemeral {
+		out[types.LabelEphemeral] = "true"
 	}
 	return out, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
@@ -65,6 +66,8 @@ type Config struct {
 	NodeAddr          string        `name:"node-addr" help:"listen address (mutual TLS) of a joined node for proxies and other nodes; if empty, the server relays the node's traffic"`
 	NodeAddress       string        `name:"node-address" help:"HOST or HOST:PORT at which other hosts reach node-addr; default: this host's address on the route to the server"`
 	NodeLabels        []string      `name:"node-labels" help:"labels of this node, as KEY=VALUE"`
+	Ephemeral         bool          `name:"ephemeral" help:"this node's host may disappear, as a spot instance does: the node never has the only copy of a checkpoint, and leaves the cluster after an evacuation"`
+	ShutdownDeadline  time.Duration `name:"shutdown-deadline" help:"how long the node may save sandboxes and shut down VMs when its host shuts down; 0 saves nothing"`
 	ApproveServers    bool          `name:"approve-servers" help:"make each new server wait until root on a server runs cloister server approve; set it on all servers"`
 	CertificateLife   time.Duration `name:"certificate-life" help:"lifetime of a member certificate; members renew it after half to two thirds of this time"`
 	CertificateGrace  time.Duration `name:"certificate-grace" help:"how long after its certificate expires an offline member can reconnect without a new join token"`
@@ -227,7 +230,7 @@ func Default() *Config {
 		NodeHeartbeat: 2 * time.Second, NodeDownAfter: 15 * time.Second,
 		DockerForwarding: true, SandboxConnections: 4096,
 		NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
-		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ProxyDrainDelay: 5 * time.Second,
+		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ShutdownDeadline: types.DefaultEvacuationDeadline, ProxyDrainDelay: 5 * time.Second,
 		EventRetention: 30 * 24 * time.Hour, MaxEvents: 1_000_000, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
 	}
 }

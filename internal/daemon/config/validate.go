@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // validate returns all errors, each with the setting, its value and the remedy.
@@ -217,6 +219,9 @@ func (c *Config) validateOperation() error {
 	}
 	if !slices.Contains([]string{"auto", "text", "json"}, c.LogFormat) {
 		errs = append(errs, fmt.Errorf("log-format %q: expected auto, text or json", c.LogFormat))
+	}
+	if c.ShutdownDeadline < 0 || c.ShutdownDeadline > types.MaxEvacuationDeadline {
+		errs = append(errs, fmt.Errorf("shutdown-deadline %s: must be from 0 to %s", c.ShutdownDeadline, types.MaxEvacuationDeadline))
 	}
 	if c.ShutdownGrace < 0 {
 		errs = append(errs, fmt.Errorf("shutdown-grace %s: must be 0 or more", c.ShutdownGrace))

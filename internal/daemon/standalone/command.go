@@ -52,6 +52,7 @@ type permitted interface {
 	Pause(context.Context, *agentv1.PauseRequest) (*agentv1.PauseResponse, error)
 	Resume(context.Context, *agentv1.ResumeRequest) (*agentv1.ResumeResponse, error)
 	Rollback(context.Context, *agentv1.RollbackRequest) (*agentv1.RollbackResponse, error)
+	Evacuate(context.Context, *agentv1.EvacuateRequest) (*agentv1.EvacuateResponse, error)
 	CancelBuild(context.Context, *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error)
 }
 

@@ -158,10 +158,16 @@ func (d *downgrade) checkRules(ctx context.Context) error {
 }
 
 func (d *downgrade) checkSandboxes(ctx context.Context) error {
-	for s, err := range d.api.AllSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}, Limit: 1000}) {
+	for s, err := range d.api.AllSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused", "lost", "failed"}, Limit: 1000}) {
 		if err != nil {
 			return err
 		}
+		if types.SandboxState(s.State).Ended() {
+			d.add(4, !s.RecoveryPointAt.IsZero(), Loss{"sandbox", s.Project, s.ID, "can no longer be recovered"})
+			continue
+		}
+		interval, _ := types.ParseCheckpointInterval(s.Metadata[types.KeyCheckpointEvery]) // the server has validated it
+		d.add(4, interval > 0, Loss{"sandbox", s.Project, s.ID, "gets no recovery points"})
 		rules := &s.Egress
 		d.add(4, d.rotated[s.ID], Loss{"sandbox", s.Project, s.ID, "accepts its first tokens again"})
 		d.add(4, s.NetworkAddress != "" && s.State == "running", Loss{"sandbox", s.Project, s.ID, "may be unreachable until it is paused and resumed, because it is in a network"})
