@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/cli/install"
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -37,4 +38,10 @@ func (cc clusterCommands) localState(ctx context.Context) (client.LocalHost, err
 		return client.LocalHost{}, errors.New("this command queries the local daemon: run it as root on that host (sudo cloister)")
 	}
 	return daemoncmd.LocalState(ctx, cc.Target.Socket())
+}
+
+// ownNode returns the ID of this host's node, or "".
+func (nc nodeCommands) ownNode() string {
+	h, _ := datadir.HolderOf(nc.Target.DataDir)
+	return string(h.Node)
 }

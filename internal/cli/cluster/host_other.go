@@ -27,3 +27,5 @@ func (clusterCommands) welcome(context.Context, *clientconn.Conn, client.Status)
 func (clusterCommands) localState(context.Context) (client.LocalHost, error) {
 	return client.LocalHost{}, errNeedsHost
 }
+
+func (nodeCommands) ownNode() string { return "" }

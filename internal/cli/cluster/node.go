@@ -28,7 +28,7 @@ func (nc nodeCommands) nodeCommand() *cobra.Command {
 			"on this node alone.",
 		Example: "  cloister node ls\n  sudo cloister node --detach",
 	},
-		nc.nodeList(), nc.nodeShow(), nc.nodeLabel(), nc.nodeTaint(), nc.nodeCordon(), nc.nodeUncordon(), nc.nodeDrain(), nc.nodeRemove())
+		nc.nodeList(), nc.nodeShow(), nc.nodeLabel(), nc.nodeTaint(), nc.nodeCordon(), nc.nodeUncordon(), nc.nodeDrain(), nc.nodeEvacuate(), nc.nodeRemove())
 	return nc.runsRole(c)
 }
 

@@ -175,8 +175,9 @@ func (nc nodeCommands) nodeRemove() *cobra.Command {
 		Aliases: []string{"remove"},
 		Short:   "Remove a node from the cluster",
 		Long: "Remove a node from the cluster and revoke its certificate.\n\n" +
-			"If the node is down, its paused sandboxes are first recovered from their replicas. A reachable node\n" +
-			"with sandboxes is not removed, unless --force kills them.\n\n" +
+			"If the node is down, its sandboxes are recovered from their replicas and recovery points. Power off\n" +
+			"its host first, or they may run twice. A reachable node with sandboxes is not removed, unless --force\n" +
+			"kills them.\n\n" +
 			"A launched host, or anyone with its disk, can rejoin until the launch token is replaced: use\n" +
 			"--replace-token after a leak.",
 		Example:           "  cloister node drain node-1 && cloister node rm node-1\n  cloister node rm node-1 --force",

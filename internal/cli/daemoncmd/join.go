@@ -54,7 +54,7 @@ func (dc commands) joinCommand() *cobra.Command {
 	start.registerEnvFile(c)
 	start.register(c)
 	f.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
-		own := []string{"token", "role", "name", "label", "address", "no-start", "env-file", "no-service", "detach", "data-dir", "config", "help"}
+		own := []string{"token", "role", "name", "label", "ephemeral", "address", "no-start", "env-file", "no-service", "detach", "data-dir", "config", "help"}
 		f.Hidden = f.Hidden || !slices.Contains(own, f.Name)
 	})
 	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))

@@ -26,7 +26,8 @@ func (sc sandboxCommands) sandboxCommand() *cobra.Command {
 			"  cloister sandbox kill inx8o7vmx4f993ay4qv0",
 	}, sc.sandboxList(), sc.sandboxShow(), sc.sandboxCreate(), sc.guestCommands().Exec(), sc.guestCommands().Shell(), sc.guestCommands().Copy(),
 		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
-		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxRotateToken(), sc.sandboxKill())
+		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxRecover(), sc.sandboxCheckpointEvery(),
+		sc.sandboxRotateToken(), sc.sandboxKill())
 }
 
 func (sc sandboxCommands) sandboxList() *cobra.Command {
@@ -146,6 +147,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	default:
 		command.Row(w, "ended", s.EndedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.EndedAt)+")")
 	}
+	recoveryRows(w, &s)
 	egressRows(w, &s)
 	if s.Engine != "" {
 		command.Row(w, "engine", s.Engine)
@@ -174,6 +176,7 @@ type createFlags struct {
 	autoPauseKind string
 	autoResume    bool
 	idle          bool
+	every         string
 }
 
 func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
@@ -193,6 +196,7 @@ func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	fl.BoolVar(&f.autoPause, "auto-pause", false, "pause the sandbox on timeout instead of killing it")
 	fl.BoolVar(&f.autoResume, "auto-resume", false, "resume the paused sandbox when a request arrives")
 	fl.BoolVar(&f.idle, "idle", false, "count the timeout from the last activity: requests, commands, terminals and CPU use")
+	fl.StringVar(&f.every, "checkpoint-every", "", "save a recovery point at this `INTERVAL`, such as 5m, or off (default: from the template or project)")
 	fl.StringVar(&f.autoPauseKind, "auto-pause-keeps", keepMemory, "`KIND` of checkpoint for --auto-pause: memory (includes files) or files")
 }
 
@@ -240,12 +244,12 @@ func (f *createFlags) request() (client.CreateSandboxRequest, error) {
 	return req, err
 }
 
-// join sets the sandbox's network, name and engine through its metadata, as the SDKs do.
+// join sets the sandbox's network, name, engine and checkpoint interval through its metadata, as the SDKs do.
 func (f *createFlags) join(req *client.CreateSandboxRequest) error {
 	if f.name != "" && f.network == "" && req.Metadata[keyNetwork] == "" {
 		return &command.UsageError{Err: fmt.Errorf("name %q: --name requires --network", f.name)}
 	}
-	for key, value := range map[string]string{keyNetwork: f.network, keyName: f.name, keyEngine: f.engine} {
+	for key, value := range map[string]string{keyNetwork: f.network, keyName: f.name, keyEngine: f.engine, keyCheckpointEvery: f.every} {
 		if value != "" {
 			if req.Metadata == nil {
 				req.Metadata = make(map[string]string)

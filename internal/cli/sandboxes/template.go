@@ -25,7 +25,7 @@ func (tc templateCommands) templateCommand() *cobra.Command {
 		Example: "  cloister template build . --name app\n" +
 			"  cloister sandbox create --template app",
 	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateInstall(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
-		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateEngine(), tc.templateSetEgress(), tc.templatePublic("publish", true),
+		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateCheckpointEvery(), tc.templateEngine(), tc.templateSetEgress(), tc.templatePublic("publish", true),
 		tc.templatePublic("unpublish", false), tc.templateRemove())
 }
 

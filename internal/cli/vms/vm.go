@@ -64,7 +64,7 @@ func (vc commands) create() *cobra.Command {
 	f.StringVar(&req.Node, "node", "", "`node` to create the VM on, by name or ID (default: chosen by the scheduler)")
 	f.StringVar(&network, "network", "", "private `network` to join")
 	placementVar(f, &req.Placement)
-	f.BoolVar(&req.AutoStart, "autostart", false, "start the VM when its host boots")
+	f.BoolVar(&req.AutoStart, "autostart", false, "start the VM whenever its host boots, also after a power failure")
 	f.BoolVar(&req.Off, "off", false, "do not start the VM")
 	f.BoolVar(&req.ClosedPorts, "closed-ports", false, "require the traffic token (see 'vm show') to reach the VM's ports through the proxy")
 	f.StringVar(&req.User, "user", "", "`name` of the user to create at first boot (default \"user\")")
