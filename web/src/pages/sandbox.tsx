@@ -12,7 +12,7 @@ import { State } from '../parts/state'
 import { Tabs } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
-import { extend, kill, pause, resume } from './sandbox/actions'
+import { extend, kill, pause, recover, resume } from './sandbox/actions'
 import { Summary } from './sandbox/summary'
 
 const parts = {
@@ -72,6 +72,7 @@ function Actions({ sandbox }: { sandbox: Schema<'Sandbox'> }) {
   const navigate = useNavigate()
   const [open, setOpen] = useState<'snapshot' | 'fork'>()
   const running = sandbox.state === 'running'
+  const recoverable = ['lost', 'failed'].includes(sandbox.state) && sandbox.recovery_point_at
   const close = () => setOpen(undefined)
   return (
     <>
@@ -81,6 +82,7 @@ function Actions({ sandbox }: { sandbox: Schema<'Sandbox'> }) {
         </Button>
       )}
       {sandbox.state === 'paused' && <Button onClick={() => void resume(sandbox)}>{t.sandboxes.resume}</Button>}
+      {recoverable && <Button onClick={() => void recover(sandbox)}>{t.sandboxes.recover}</Button>}
       <Menu position="bottom-end" shadow="md" width={190}>
         <Menu.Target>
           <Button variant="default">{t.parts.more}</Button>

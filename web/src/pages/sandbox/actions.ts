@@ -26,6 +26,14 @@ export const resume = (sandbox: Sandbox) =>
     run: () => unwrap(api.POST('/v1/sandboxes/{id}/resume', { ...at(sandbox), body: {} })),
   })
 
+export const recover = (sandbox: Sandbox) =>
+  act({
+    done: t.sandboxes.recovered(sandbox.id),
+    command: shell`cloister sandbox recover ${sandbox.id}`,
+    kinds,
+    run: () => unwrap(api.POST('/v1/sandboxes/{id}/recover', { ...at(sandbox), body: {} })),
+  })
+
 const ids = (all: Sandbox[]) => all.map(item => item.id).join(' ')
 
 export const pauseAll = (all: Sandbox[]) =>

@@ -43,6 +43,15 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
                 </>
               ),
             ],
+            [text.recoveryPoint, known(sandbox.recovery_point_at) && <RelativeTime key="point" at={sandbox.recovery_point_at} />],
+            [
+              text.lastRecovery,
+              known(sandbox.recovered_at) && (
+                <>
+                  <RelativeTime at={sandbox.recovered_at} />, {text.recoveredFrom} <RelativeTime at={sandbox.recovered_from} />
+                </>
+              ),
+            ],
             [
               text.expires,
               sandbox.state !== 'paused' && (
