@@ -97,6 +97,11 @@ func (c *check) box(b Box) {
 		return
 	}
 	switch {
+	case s.Interrupted && !c.isFull():
+		c.fail("stuck", b.ID, "", "the sandbox was not resumed: %s", s.Reason)
+	case s.Interrupted, !b.Ends.IsZero() && delayed(&s):
+	case b.Recovers && ended && b.Belief != Doomed && !s.RecoveryPointAt.IsZero():
+		c.fail("lost", b.ID, "", "the sandbox is %s, and has not returned to its recovery point: %s", s.State, s.Reason)
 	case ended && (b.Belief == Doomed || b.mayEnd(c.promises.Now)):
 	case b.mustEnd(c.promises.Now):
 		c.fail("late", b.ID, "", "the sandbox is %s, but should have ended by %s", s.State, b.EndsBy)
@@ -111,6 +116,13 @@ func (c *check) box(b Box) {
 	case b.Belief == Running && s.State != "running" || b.Belief == Paused && s.State != "paused":
 		c.fail("lost", b.ID, "", "the sandbox was acknowledged as %s and is %s: %s", b.Belief, s.State, s.Reason)
 	}
+}
+
+// isFull reports whether no node has the memory for another sandbox.
+func (c *check) isFull() bool {
+	return !slices.ContainsFunc(c.view.Nodes, func(n client.Node) bool {
+		return n.Capacity.MemoryBytes-n.Allocated.MemoryBytes >= n.Capacity.MemoryBytes/perNode
+	})
 }
 
 // server compares the server's records with the nodes' journals.
@@ -170,7 +182,7 @@ func (c *check) machine(m *MachineView) {
 	named := map[string]bool{}
 	for i := range m.Records {
 		r := &m.Records[i]
-		named[r.Checkpoint], named[r.Source] = true, true
+		named[r.Checkpoint], named[r.Source], named[r.RecoveryPoint.Checkpoint] = true, true, true
 		live[string(r.ID)] = !r.State.Ended() && r.State != types.StatePaused
 		if n := len(m.Sentries[string(r.ID)]); r.State == types.StateRunning && n != 1 {
 			c.fail("lost", string(r.ID), m.Name, "the sandbox is running in %d processes", n)
@@ -216,7 +228,7 @@ func (c *check) checkpoints(m *MachineView, named map[string]bool) {
 func (c *check) replicated(m *MachineView, name string) bool {
 	for i := range c.view.Machines {
 		for k := range c.view.Machines[i].Records {
-			if r := &c.view.Machines[i].Records[k]; (r.Checkpoint == name || m.Seeds[r.ID] == name) && !r.State.Ended() {
+			if r := &c.view.Machines[i].Records[k]; (r.Owns(name) || m.Seeds[r.ID] == name) && (!r.State.Ended() || r.Recoverable()) {
 				return true
 			}
 		}

@@ -48,7 +48,7 @@ func (r *Run) take(ctx context.Context, s step) error {
 		<-started
 	}
 	switch s.fault.Kind {
-	case Kill, Power:
+	case Kill, Power, Reboot:
 		return r.stop(ctx, s, m)
 	case Replace:
 		return r.replace(ctx, s, m)
@@ -96,14 +96,27 @@ func (r *Run) stop(ctx context.Context, s step, m *harness.Machine) error {
 	case s.fault.Kind == Kill:
 		m.Signal(syscall.SIGKILL)
 	default:
+		if s.fault.Kind == Reboot {
+			r.evacuate(ctx, m)
+		}
 		m.Kill()
 		records, err := readJournal(ctx, m, r.scratch)
 		if err != nil {
 			return err
 		}
 		r.ledger.Excuse(ran(records)...)
+		r.ledger.Revert(records)
 	}
 	return nil
+}
+
+// evacuate gives a node a few seconds to save its sandboxes. What it has not saved by then is lost as in a power failure.
+func (r *Run) evacuate(ctx context.Context, m *harness.Machine) {
+	const deadline = 2 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, deadline+time.Second)
+	defer cancel()
+	_, err := m.Client().EvacuateNode(ctx, r.ids[m.Name], client.EvacuateNodeRequest{DeadlineSeconds: int64(deadline / time.Second)})
+	r.note(event{What: "evacuation", Err: text(err)})
 }
 
 // ran returns the sandboxes that a power failure destroys, because no checkpoint has their state. An incoming sandbox that has not run on

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/node/journal"
 )
 
 // Belief is the state that a client can rely on after its last operation on a sandbox.
@@ -37,9 +39,15 @@ type Box struct {
 	Ends, EndsBy time.Time
 	// Pauses means that it is paused on timeout instead of killed.
 	Pauses bool
+	// Recovers means that it returns to its recovery point automatically.
+	Recovers bool
 	// Tried is the last number that the client tried to append to its file. Written are the numbers that were acknowledged.
 	Tried   int
 	Written []int
+	// Saved is the value of Tried at its last acknowledged pause.
+	Saved int
+	// Reverted are the numbers that a return to a recovery point may have removed.
+	Reverted []int
 }
 
 // Ledger records what the cluster has acknowledged. It is safe for concurrent use, but only a slot's own goroutine may change that slot's
@@ -54,12 +62,14 @@ type Ledger struct {
 	dead map[string]struct{}
 	// excused are sandboxes that were running on a host that lost power.
 	excused map[string]struct{}
-	creates int
+	// reverted has Box.Reverted by sandbox.
+	reverted map[string][]int
+	creates  int
 }
 
 // NewLedger returns an empty ledger.
 func NewLedger() *Ledger {
-	return &Ledger{boxes: map[int]Box{}, open: map[string]struct{}{}, dead: map[string]struct{}{}, excused: map[string]struct{}{}}
+	return &Ledger{boxes: map[int]Box{}, open: map[string]struct{}{}, dead: map[string]struct{}{}, excused: map[string]struct{}{}, reverted: map[string][]int{}}
 }
 
 // Tag records and returns a unique tag for the next create. Call it before sending the request.
@@ -77,6 +87,7 @@ func (l *Ledger) Get(slot int) (Box, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b, ok := l.boxes[slot]
+	b.Reverted = l.reverted[b.ID]
 	return b, ok
 }
 
@@ -103,6 +114,25 @@ func (l *Ledger) Excuse(ids ...string) {
 	defer l.mu.Unlock()
 	for _, id := range ids {
 		l.excused[id] = struct{}{}
+	}
+}
+
+// Revert records which writes the sandboxes of a host that lost power may lose: those after their last pause. Only an older point may be
+// left of one that has just moved.
+func (l *Ledger) Revert(records []journal.Record) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range l.boxes {
+		i := slices.IndexFunc(records, func(r journal.Record) bool { return string(r.ID) == b.ID })
+		if i < 0 || len(ran(records[i:i+1])) == 0 {
+			continue
+		}
+		if !records[i].RecoveryPoint.Exists() && records[i].Checkpoint == "" {
+			b.Saved = 0
+		}
+		for n := b.Saved + 1; n <= b.Tried; n++ {
+			l.reverted[b.ID] = append(slices.Clip(l.reverted[b.ID]), n)
+		}
 	}
 }
 
@@ -144,6 +174,7 @@ func (l *Ledger) Promises() Promises {
 	p := Promises{Now: time.Now(), Boxes: maps.Clone(l.boxes), Dead: maps.Clone(l.dead), Tags: maps.Clone(l.open)}
 	for slot, b := range p.Boxes {
 		_, b.Excused = l.excused[b.ID]
+		b.Reverted = l.reverted[b.ID]
 		p.Boxes[slot] = b
 	}
 	return p
@@ -160,7 +191,7 @@ func (b *Box) missing(text string) (lost []int, strange []string) {
 		have[n] = true
 	}
 	for _, n := range b.Written {
-		if !have[n] {
+		if !have[n] && !slices.Contains(b.Reverted, n) {
 			lost = append(lost, n)
 		}
 	}

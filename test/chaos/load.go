@@ -78,7 +78,7 @@ func (u *user) do(ctx context.Context, l *Ledger, slot int, verb Verb) (Verb, Bo
 	case verb == Write:
 		err = u.write(ctx, l, slot, b)
 	default:
-		err = u.read(ctx, b)
+		err = u.read(ctx, l, slot, b)
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", errHang, err)
@@ -95,6 +95,9 @@ func (u *user) create(ctx context.Context, l *Ledger, slot int) (Box, error) {
 	if network := networkOf(slot); network != "" {
 		metadata[types.KeyNetwork] = network
 	}
+	if checkpointsPeriodically(slot) {
+		metadata[types.KeyCheckpointEvery] = "3s"
+	}
 	s, err := u.api.CreateSandbox(ctx, client.CreateSandboxRequest{
 		Metadata: metadata, TimeoutSeconds: int64(life / time.Second), Resources: client.Resources{MemoryBytes: u.memory},
 		AutoPause: pauses(slot),
@@ -102,13 +105,16 @@ func (u *user) create(ctx context.Context, l *Ledger, slot int) (Box, error) {
 	if err != nil {
 		return Box{}, fmt.Errorf("create: %w", err)
 	}
-	b := Box{ID: s.ID, Tag: tag, Token: s.AccessToken, Belief: Running, Address: s.NetworkAddress}
+	b := Box{ID: s.ID, Tag: tag, Token: s.AccessToken, Belief: Running, Address: s.NetworkAddress, Recovers: checkpointsPeriodically(slot)}
 	if life == briefLife {
 		b.Ends, b.EndsBy, b.Pauses = asked.Add(life), time.Now().Add(life), pauses(slot)
 	}
 	l.Set(slot, b)
 	return b, nil
 }
+
+// delayed reports whether an evacuation has paused a short-lived sandbox, which stops its timeout. Nothing else gives it a recovery point.
+func delayed(s *client.Sandbox) bool { return s.Interrupted || !s.RecoveryPointAt.IsZero() }
 
 // errEarly means that a sandbox ended before its timeout.
 var errEarly = errors.New("ended before its timeout")
@@ -122,7 +128,7 @@ func (u *user) look(ctx context.Context, l *Ledger, slot int, b Box) error {
 	switch {
 	case ended && state == types.StateLost && !b.mayEnd(latest): // it may return with its node
 		return nil
-	case state == types.StateLost || b.Pauses && state == types.StatePaused && b.mayEnd(latest):
+	case delayed(&s), state == types.StateLost || b.Pauses && state == types.StatePaused && b.mayEnd(latest):
 		return u.kill(ctx, l, slot, b)
 	case ended && b.mayEnd(latest):
 		l.Drop(slot, true)
@@ -151,7 +157,7 @@ func (u *user) toggle(ctx context.Context, l *Ledger, slot int, b Box) error {
 	var err error
 	if was == Running {
 		_, err = u.api.PauseSandbox(ctx, b.ID, "")
-		b.Belief = Paused
+		b.Belief, b.Saved = Paused, b.Tried
 	} else {
 		_, err = u.api.ResumeSandbox(ctx, b.ID, client.ResumeSandboxRequest{TimeoutSeconds: int64(longLife / time.Second)})
 		b.Belief = Running
@@ -177,11 +183,13 @@ func (u *user) write(ctx context.Context, l *Ledger, slot int, b Box) error {
 var errContent = errors.New("file differs from the acknowledged writes")
 
 // read compares a sandbox's file with what was written to it.
-func (u *user) read(ctx context.Context, b Box) error {
+func (u *user) read(ctx context.Context, l *Ledger, slot int, b Box) error {
 	text, err := u.fetch(ctx, b)
 	if err != nil {
 		return err
 	}
+	now, _ := l.Get(slot) // the host may have lost power during the request
+	b.Reverted = now.Reverted
 	if lost, strange := b.missing(text); len(lost)+len(strange) > 0 {
 		return fmt.Errorf("%w: missing %v, unexpected %q, after %d writes", errContent, lost, strange, b.Tried)
 	}

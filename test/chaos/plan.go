@@ -22,6 +22,8 @@ const (
 	Kill Kind = "kill"
 	// Power kills all processes of the host, including sandboxes.
 	Power Kind = "power"
+	// Reboot evacuates the node with a short deadline, and then cuts the power.
+	Reboot Kind = "reboot"
 	// Halt sends SIGSTOP to the daemon. Freeze sends it to all processes of the host.
 	Halt   Kind = "halt"
 	Freeze Kind = "freeze"
@@ -120,6 +122,7 @@ func deck() []card {
 		{Kill, "server", ""},
 		{Kill, "proxy", ""},
 		{Power, "node", ""},
+		{Reboot, "node", ""},
 		{Halt, "node", ""},
 		{Halt, "server", ""},
 		{Freeze, "node", ""},
@@ -324,6 +327,9 @@ func brief(slot int) bool { return slot%briefEvery == briefEvery-1 }
 
 // pauses reports whether a slot's short-lived sandboxes are paused on timeout instead of killed.
 func pauses(slot int) bool { return slot%(2*briefEvery) == 2*briefEvery-1 }
+
+// checkpointsPeriodically reports whether a slot's sandboxes have periodic recovery points.
+func checkpointsPeriodically(slot int) bool { return slot%briefEvery == 2 || slot%briefEvery == 3 }
 
 // verb draws the next operation. Odd slots toggle and kill less often, so that their sandboxes stay paused longer.
 func (p *planner) verb(slot int) Verb {

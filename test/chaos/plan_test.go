@@ -56,7 +56,7 @@ func TestPlanInvariants(t *testing.T) {
 			}
 		}
 	}
-	for _, k := range []Kind{Kill, Power, Halt, Freeze, Isolate, Cut, Deaf, Fill, Drain, Clock} {
+	for _, k := range []Kind{Kill, Power, Reboot, Halt, Freeze, Isolate, Cut, Deaf, Fill, Drain, Clock} {
 		if kinds[k] < 150 {
 			t.Errorf("only %d faults of kind %s in 200 minutes", kinds[k], k)
 		}

@@ -24,6 +24,8 @@ const (
 	// During faults, lookEvery is the interval of the check for duplicate processes, and sumEvery that of the check for overcommitment.
 	lookEvery = 200 * time.Millisecond
 	sumEvery  = 2 * time.Second
+	// perNode is the number of sandboxes that fit on a node.
+	perNode = 5
 	// asked is the number of killed sandboxes that are requested from the proxy after a round.
 	asked = 5
 	// longRun is the number of rounds from which a run also waits for retained checkpoints to expire.
@@ -79,7 +81,6 @@ func NewRun(tb testing.TB, c *harness.Cluster, spare int) *Run {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	const perNode = 5
 	var least int64
 	for _, n := range nodes {
 		r.ids[n.Name], r.capacity[n.Name] = n.ID, types.Resources(n.Capacity)
@@ -122,7 +123,7 @@ func (r *Run) Do(rounds []Round) {
 // history counts the server's events by type.
 func (r *Run) history() string {
 	var out []string
-	for _, kind := range []string{"node_suspect", "node_down", "lost", "found", "moved", "recovered", "kill_wanted", "leader_elected"} {
+	for _, kind := range []string{"node_suspect", "node_down", "lost", "found", "moved", "checkpointed", "recovered", "kill_wanted", "leader_elected"} {
 		events, err := r.user.api.ListEvents(r.tb.Context(), client.ListEventsOptions{Type: kind, Limit: 1000})
 		if err != nil {
 			return err.Error()
@@ -290,7 +291,10 @@ func (r *Run) check(ctx context.Context) (*View, []Violation) {
 	if found := Check(r.ledger.Promises(), v); len(found) > 0 {
 		return v, found
 	}
-	if found := r.contents(ctx); len(found) > 0 {
+	if found := r.recoverLost(ctx, v); len(found) > 0 {
+		return v, found
+	}
+	if found := r.contents(ctx, v); len(found) > 0 {
 		return v, found
 	}
 	return v, r.apart(ctx)
@@ -354,17 +358,33 @@ func (r *Run) lastDead() []string {
 	return out
 }
 
+// recoverLost recovers the lost sandboxes that have a recovery point. It returns a violation for each, so that the check starts again.
+func (r *Run) recoverLost(ctx context.Context, v *View) (again []Violation) {
+	for slot, b := range r.ledger.Promises().Boxes {
+		s := v.Sandboxes[b.ID]
+		if s.State != "lost" || s.RecoveryPointAt.IsZero() || brief(slot) || b.Belief == Doomed {
+			continue
+		}
+		_, err := r.user.api.RecoverSandbox(ctx, b.ID, client.RecoverSandboxRequest{TimeoutSeconds: int64(longLife / time.Second)})
+		r.note(event{What: "recover", ID: b.ID, Err: text(err)})
+		b.Belief = pick(err == nil, Running, Unsure) // its node may be full
+		r.ledger.Set(slot, b)
+		again = append(again, Violation{Rule: "lost", ID: b.ID, Text: "the sandbox cannot be recovered: " + text(err)})
+	}
+	return again
+}
+
 // contents compares the files of running sandboxes with the acknowledged writes.
-func (r *Run) contents(ctx context.Context) []Violation {
+func (r *Run) contents(ctx context.Context, v *View) []Violation {
 	var out []Violation
 	boxes := r.ledger.Promises().Boxes
 	for _, slot := range slices.Sorted(maps.Keys(boxes)) {
 		b := boxes[slot]
-		if b.Belief != Running || b.Excused || b.mayEnd(time.Now()) {
+		if s := v.Sandboxes[b.ID]; b.Belief != Running || b.Excused && s.State != "running" || s.Interrupted || b.mayEnd(time.Now()) {
 			continue
 		}
 		callCtx, cancel := context.WithTimeout(ctx, bound)
-		if err := r.user.read(callCtx, b); err != nil {
+		if err := r.user.read(callCtx, r.ledger, slot, b); err != nil {
 			out = append(out, Violation{Rule: "lost", ID: b.ID, Text: "read from the sandbox: " + err.Error()})
 		}
 		cancel()
@@ -381,13 +401,13 @@ func (r *Run) resolve(ctx context.Context, v *View) {
 		switch {
 		case !ok || types.SandboxState(s.State).Ended():
 			r.ledger.Drop(slot, !b.Excused)
-		case b.Belief == Unsure:
+		case b.Belief == Unsure && !s.Interrupted:
 			b.Belief = Belief(s.State)
 			r.ledger.Set(slot, b)
 		}
 	}
 	for id, s := range v.Sandboxes {
-		if !known[id] && !types.SandboxState(s.State).Ended() {
+		if ended := types.SandboxState(s.State).Ended(); !known[id] && !ended || ended && !s.RecoveryPointAt.IsZero() {
 			err := r.user.api.KillSandbox(ctx, id)
 			r.note(event{What: "unknown killed", ID: id, Err: text(err)})
 		}

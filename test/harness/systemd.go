@@ -151,6 +151,25 @@ func (h *Host) Reboot() {
 	h.Boot()
 }
 
+// Shutdown runs `systemctl VERB`, such as reboot or poweroff, and waits until the host is off. It returns how long that took.
+func (h *Host) Shutdown(verb string) time.Duration {
+	tb := h.lab.tb
+	tb.Helper()
+	startedAt := time.Now()
+	h.Sh("systemctl " + verb) // the shutdown may kill this command
+	exited := func() bool {
+		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", h.pid)) // missing after the exit
+		return !strings.HasPrefix(string(name), "systemd")
+	}
+	if !poll(tb, commandTimeout, exited) {
+		tb.Fatalf("%s did not shut down", h.Name)
+	}
+	took := time.Since(startedAt)
+	h.pid = 0 // another process may have that ID by now
+	h.PowerOff()
+	return took
+}
+
 // Path returns where the test host sees a file of the running host.
 func (h *Host) Path(name string) string {
 	return filepath.Join("/proc", strconv.Itoa(h.pid), "root", name)

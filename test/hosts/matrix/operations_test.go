@@ -24,6 +24,9 @@ func operations() []operation {
 		{name: "fork", effect: copied, run: fork, refusals: map[string]string{exclusiveVolume: "is mounted by", sharedLock: "lock"}},
 		{name: "rollback", effect: restored, run: rollback, refusals: refuseVolumes("save only its files")},
 		{name: "move", effect: restored, run: move},
+		{name: "reboot", effect: restored, run: reboot},
+		{name: "recovery point", effect: unchanged, run: saveRecoveryPoint},
+		{name: "recovery", effect: restored, run: recoverFromPowerLoss},
 		{name: "daemon restart", effect: readopted, run: restartDaemon},
 		{name: "kill", effect: deleted, run: func(t *testing.T, s *subject) (*subject, error) {
 			t.Helper()
