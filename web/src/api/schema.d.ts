@@ -496,7 +496,7 @@ export interface paths {
         post?: never;
         /**
          * Remove a node from the cluster.
-         * @description Its paused sandboxes are first recovered from their replicas.
+         * @description Its paused sandboxes are first recovered from their replicas. If it is down, the others return to their replicated recovery points.
          */
         delete: operations["removeNode"];
         options?: never;
@@ -539,6 +539,26 @@ export interface paths {
         get: operations["planDrain"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/nodes/{id}/evacuate": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Save a node's sandboxes on other nodes or in the bucket, and shut down its VMs.
+         * @description The request returns by the deadline. The node then starts nothing until it is uncordoned or its daemon restarts.
+         */
+        post: operations["evacuateNode"];
         delete?: never;
         options?: never;
         head?: never;
@@ -751,7 +771,7 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Update a project's quota.
+         * Update a project's quota, or the defaults of its sandboxes.
          * @description Running sandboxes are not affected.
          */
         patch: operations["updateProject"];
@@ -1132,6 +1152,26 @@ export interface paths {
         get: operations["listPorts"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sandboxes/{id}/recover": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Return a lost or failed sandbox to its recovery point, and resume it.
+         * @description The sandbox keeps its ID. What it did after recovery_point_at is lost.
+         */
+        post: operations["recoverSandbox"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3890,6 +3930,25 @@ export interface components {
             error_code?: string;
             message: string;
         };
+        /** @description Options for evacuating a node. */
+        EvacuateNode: {
+            /**
+             * Format: int64
+             * @description Time limit, at most 3600. Default: 90.
+             */
+            deadline_seconds?: number;
+        };
+        /** @description The result of an evacuation. It is complete if nothing remains. */
+        Evacuation: {
+            node_id: string;
+            node_name: string;
+            /** @description What would be lost with the node's disk. */
+            remaining: components["schemas"]["Remaining"][];
+            /** @description IDs of the sandboxes that another node or the bucket has now. */
+            sandboxes: string[];
+            /** @description IDs of the VMs that were shut down. */
+            vms: string[];
+        };
         /** @description An event. */
         Event: {
             fields?: {
@@ -4304,6 +4363,8 @@ export interface components {
         };
         /** @description A project with its resource counts. */
         Project: {
+            /** @description The default interval between the recovery points of its sandboxes. */
+            checkpoint_every?: string;
             /**
              * Format: date-time
              * @description Absent for the built-in project `default`.
@@ -4436,6 +4497,14 @@ export interface components {
         RecordBackup: {
             location: string;
         };
+        /** @description Options for recovering a sandbox. */
+        RecoverSandbox: {
+            /**
+             * Format: int64
+             * @description Timeout from now; -1 for none. Default: its original timeout.
+             */
+            timeout_seconds?: number;
+        };
         /** @description Options for recovering an orphaned VM. */
         RecoverVM: {
             /** @description Default: its previous name. */
@@ -4444,6 +4513,14 @@ export interface components {
         /** @description Single-use codes for signing in without the authenticator app. */
         RecoveryCodes: {
             codes: string[];
+        };
+        /** @description Something that only an evacuated node has. */
+        Remaining: {
+            /** @description The ID of a sandbox or a snapshot, or the name of a VM or a volume. */
+            id: string;
+            /** @enum {string} */
+            kind: "sandbox" | "snapshot" | "vm" | "volume";
+            reason: string;
         };
         /** @description What was revoked with a deleted user, and what remains. */
         RemovedUser: {
@@ -4572,6 +4649,8 @@ export interface components {
             id: string;
             /** @description The timeout counts from the last activity, so end_at moves. */
             idle_timeout?: boolean;
+            /** @description The shutdown or the failure of its host has paused it, and the server will resume it. */
+            interrupted?: boolean;
             metadata?: {
                 [key: string]: string;
             };
@@ -4597,6 +4676,21 @@ export interface components {
             project?: string;
             /** @description Why it failed or was lost. */
             reason?: string;
+            /**
+             * Format: date-time
+             * @description When it last returned to a recovery point.
+             */
+            recovered_at?: string;
+            /**
+             * Format: date-time
+             * @description The time of that recovery point. What it did between that time and the failure is lost.
+             */
+            recovered_from?: string;
+            /**
+             * Format: date-time
+             * @description The time of the saved state to which it can return if its guest is lost. Absent while it is paused.
+             */
+            recovery_point_at?: string;
             resources: components["schemas"]["Resources"];
             secure: boolean;
             /** Format: date-time */
@@ -4611,7 +4705,7 @@ export interface components {
         };
         /** @description Changes to a running sandbox. */
         SandboxChange: {
-            /** @description The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change. */
+            /** @description The keys to set. An empty value removes its key. Keys that start with cloister.dev/ cannot change, except cloister.dev/checkpoint-every. */
             metadata: {
                 [key: string]: string;
             };
@@ -4924,6 +5018,8 @@ export interface components {
         Template: {
             /** @description Newest first. */
             builds: components["schemas"]["TemplateBuild"][];
+            /** @description The interval between the recovery points of its sandboxes. */
+            checkpoint_every?: string;
             /** Format: date-time */
             created_at: string;
             /** @description The outbound rules of its builds, and of its sandboxes that request none. */
@@ -5062,10 +5158,14 @@ export interface components {
         };
         /** @description Changes to a project. */
         UpdateProject: {
+            /** @description The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none. */
+            checkpoint_every?: string;
             quota: components["schemas"]["SetQuota"];
         };
         /** @description Changes to a template. Omitted fields are unchanged. */
         UpdateTemplate: {
+            /** @description The interval between the recovery points of its new sandboxes, such as 5m, or off. Empty for that of their project. */
+            checkpoint_every?: string;
             /** @description The default outbound rules. Empty lists remove them. */
             egress?: components["schemas"]["EgressLists"];
             /**
@@ -6768,6 +6868,39 @@ export interface operations {
             404: components["responses"]["NotFound"];
         };
     };
+    evacuateNode: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Node ID or name. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["EvacuateNode"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Evacuation"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
     getOpenAPI: {
         parameters: {
             query?: never;
@@ -8056,6 +8189,43 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    recoverSandbox: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["RecoverSandbox"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };
