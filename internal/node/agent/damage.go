@@ -70,6 +70,8 @@ func (a *Agent) stepRepair(ctx context.Context, rp *repair) (done bool, err erro
 	defer a.release(in)
 	r := in.record()
 	switch {
+	case r.Recoverable() && r.RecoveryPoint.Checkpoint == id && a.has(in):
+		return false, nil // it is all that is left of the sandbox
 	case r.State.Ended() || !a.has(in):
 		return true, a.withdraw(id)
 	case r.State != types.StatePaused && r.State != types.StateRunning:

@@ -2,19 +2,25 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
-// minRecoveryGap is the least time between two automatic recoveries from a crash. The point itself may lead to the crash.
-const minRecoveryGap = 5 * time.Minute
+const (
+	// minRecoveryGap is the least time between two automatic recoveries from a crash. The point itself may lead to the crash.
+	minRecoveryGap = 5 * time.Minute
+	// verifyBudget limits how long the checksums of a point may delay a recovery, and with it the start of the node.
+	verifyBudget = 10 * time.Second
+)
 
 // clearObsolete clears the recovery fields that a sandbox's state makes obsolete.
 func clearObsolete(b *types.Sandbox) {
@@ -46,11 +52,25 @@ func (gs *guests) checkPoint(ctx context.Context, r *journal.Record, final types
 	return nil
 }
 
+// isDamaged verifies a checkpoint. It leaves to the scrubber what it cannot read in time.
+func (gs *guests) isDamaged(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, verifyBudget)
+	defer cancel()
+	err := gs.saves.Verify(ctx, id)
+	if err != nil && ctx.Err() != nil {
+		gs.saves.Suspect(id)
+	}
+	return errors.Is(err, checkpoint.ErrDamaged)
+}
+
 // returnToPoint makes a sandbox paused at its recovery point. With resume, the server runs it again, unless its timeout would have paused it
-// by now.
+// by now, or the point is damaged. watchDamage then has it replaced like any damaged pause.
 //
 // Preconditions: the caller holds in.op, and there is no guest.
 func (gs *guests) returnToPoint(ctx context.Context, in *instance, r journal.Record, cause string, resume bool) error {
+	if resume && gs.isDamaged(ctx, r.RecoveryPoint.Checkpoint) {
+		resume, cause = false, cause+"; it was not resumed, because the point is damaged"
+	}
 	at, from := now(), r.RecoveryPoint.At
 	expired := !r.EndAt.IsZero() && !r.EndAt.After(at) && !r.IdleTimeout
 	r.Sandbox = r.AtRecoveryPoint()

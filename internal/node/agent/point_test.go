@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -266,6 +268,29 @@ func TestRestartThawsAnInterruptedSave(t *testing.T) {
 		n = m.boot()
 		if got := n.state(id); got != "running" || m.host.Frozen(id) {
 			m.t.Errorf("after the restart: %s, frozen: %t", got, m.host.Frozen(id))
+		}
+	})
+}
+
+func TestDamagedPointIsNotResumed(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		n := m.boot()
+		id := n.create(func(r *agentv1.CreateRequest) { r.AutoPause = true })
+		n.cycle(id)
+		point := n.sandbox(id).RecoveryPoint.Checkpoint
+		advanceClock(5 * time.Minute) // the node stores the checksums
+		held, err := n.saves.Hold(point)
+		m.check(err)
+		f, err := os.OpenFile(filepath.Join(held.Dir, held.Manifest.Names()[0]), os.O_WRONLY, 0)
+		m.check(err)
+		_, err = f.WriteString("rot")
+		m.check(errors.Join(err, f.Close()))
+		held.Release()
+
+		n = n.cutPower()
+		advanceClock(time.Minute)
+		if b := n.sandbox(id); b.State != types.StatePaused || b.Interrupted || b.Checkpoint != point || !strings.Contains(b.Reason, "damaged") {
+			m.t.Errorf("after the power loss: %+v; want it paused at its only copy, with the damage in its reason", b)
 		}
 	})
 }

@@ -127,10 +127,7 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 	case !running:
 		err = a.guests.markLost(ctx, in, gone)
 	default:
-		// The restart may have interrupted a snapshot, recovery point or backup. A guest that is only slow is still adopted.
-		if err := a.guests.engine.Thaw(ctx, in.id); err != nil {
-			a.log.WarnContext(ctx, "adopted sandbox not thawed", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
-		}
+		a.thawUnrecorded(ctx, in)
 		err = a.guests.adopt(ctx, in)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -138,6 +135,18 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 		return nil
 	}
 	return err
+}
+
+// thawUnrecorded thaws a guest that the previous process had frozen for a save or a backup, or just before it could record a shortage.
+func (a *Agent) thawUnrecorded(ctx context.Context, in *instance) {
+	if r := in.record(); isFrozen(&r) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.cfg.StopTimeout)
+	defer cancel()
+	if err := a.guests.engine.Thaw(ctx, in.id); err != nil { // it may only be slow, so it is still adopted
+		a.log.WarnContext(ctx, "adopted sandbox not thawed", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+	}
 }
 
 // recoverExpiry shifts a sandbox's timeout by the clock steps that happened while the node was down.

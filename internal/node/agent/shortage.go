@@ -60,11 +60,6 @@ func (a *Agent) watchShortage(ctx context.Context) {
 		return
 	}
 	s := &shortage{Agent: a, freezer: freezer, pauseTried: map[types.SandboxID]time.Time{}}
-	for _, in := range a.instances() {
-		if in.record().State == types.StateRunning {
-			s.act(in, s.thawUnrecorded)
-		}
-	}
 	for {
 		disk, memory := a.cfg.Levels()
 		at := time.Now()
@@ -193,7 +188,9 @@ func (s *shortage) thaw(ctx context.Context, in *instance) error {
 	if !isFrozen(&r) {
 		return nil
 	}
-	if err := s.thawGuest(ctx, in); err != nil {
+	call, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
+	defer cancel()
+	if err := s.guests.engine.Thaw(call, in.id); err != nil {
 		return err
 	}
 	const text = "its node has enough disk space and memory again"
@@ -202,20 +199,6 @@ func (s *shortage) thaw(ctx context.Context, in *instance) error {
 	r.Generation++
 	r.Append(journal.Line{Time: now(), Level: "info", Message: "sandbox thawed: " + text})
 	return s.put(ctx, in, r, journal.Change{Type: "thawed", Time: now(), Message: text, Sandbox: r.Sandbox})
-}
-
-// thawUnrecorded thaws a guest that the previous process froze just before it exited.
-func (s *shortage) thawUnrecorded(ctx context.Context, in *instance) error {
-	if r := in.record(); isFrozen(&r) {
-		return nil
-	}
-	return s.thawGuest(ctx, in)
-}
-
-func (s *shortage) thawGuest(ctx context.Context, in *instance) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
-	defer cancel()
-	return s.guests.engine.Thaw(ctx, in.id)
 }
 
 func isFrozen(r *journal.Record) bool { return types.IsFrozen(r.State, r.Reason) }
