@@ -38,6 +38,12 @@ type Machine struct {
 	PointerAuth bool
 	// Silence, if set, is how long the guest may write no results before Boot stops it. It detects a hung VM without failing a slow one.
 	Silence time.Duration
+	// NBD, if set, is the Unix socket of an NBD server that serves the disk. It receives the guest's flushes.
+	NBD string
+	// Forward, if set, gives a VM without Network the same address, but only one forwarded port, as in 127.0.0.1:8000-:80.
+	Forward string
+	// PowerOff, when it is closed, kills the VM. Boot then returns ErrPowerOff.
+	PowerOff <-chan struct{}
 
 	dir    string
 	kernel boot.Kernel
@@ -133,15 +139,30 @@ func (m *Machine) Boot(tb testing.TB, patience time.Duration) error {
 		defer end(nil)
 		go func() { end(m.listen(ctx)) }()
 	}
+	ctx, powerOff := context.WithCancelCause(ctx)
+	defer powerOff(nil)
+	go func() {
+		select {
+		case <-m.PowerOff:
+			powerOff(ErrPowerOff)
+		case <-ctx.Done():
+		}
+	}()
+	drive := "file=" + m.File("disk") + ",cache=unsafe,discard=unmap"
+	if m.NBD != "" {
+		drive = "file=nbd+unix://?socket=" + m.NBD + ",werror=stop,rerror=stop"
+	}
 	processors, parameters := m.processors()
 	args := slices.Concat([]string{m.qemu}, m.args(m.File("console"), m.File("results")), processors, []string{
 		"-m", "2048", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", m.kernel.Image, "-initrd", m.File("start.cpio.gz"),
 		"-append", "console=" + m.console + parameters + " quiet panic=-1 mitigations=off results=" + m.results, // init reads the last parameter
-		"-drive", "file=" + m.File("disk") + ",if=virtio,format=raw,cache=unsafe,discard=unmap",
+		"-drive", drive + ",if=virtio,format=raw",
 	})
 	if m.Network != "" {
 		args = slices.Concat([]string{"nsenter", "--net=" + m.Network}, args, []string{"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile="})
+	} else if m.Forward != "" {
+		args = append(args, "-netdev", "user,id=net,ipv6=off,restrict=on,hostfwd=tcp:"+m.Forward, "-device", "virtio-net-pci,netdev=net,romfile=")
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the emulator
 	var says bytes.Buffer
@@ -187,6 +208,9 @@ func (m *Machine) processors() (args []string, parameters string) {
 	}
 	return args, parameters
 }
+
+// ErrPowerOff is the error of a VM that Machine.PowerOff has killed.
+var ErrPowerOff = errors.New("the power was cut")
 
 var errStopped = errors.New("QEMU exited unexpectedly")
 

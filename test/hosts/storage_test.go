@@ -151,7 +151,8 @@ func TestStorageImageRejectsExistingData(t *testing.T) {
 	checkPauseSharesBlocks(t, d)
 }
 
-// TestDefaultStorage checks that a new data directory on ext4 gets an image, which grows for a large volume and for a guest's files.
+// TestDefaultStorage checks that a new data directory on ext4 gets an image, which grows for a large volume and for a guest's files,
+// and shrinks afterwards.
 func TestDefaultStorage(t *testing.T) {
 	d := harness.New(t, "--storage", "auto", "--pool-max", "0", "--pool-min", "0")
 	d.UseDisk("64G")
@@ -171,6 +172,16 @@ func TestDefaultStorage(t *testing.T) {
 	eventually(t, time.Minute, func() error {
 		if free := freeIn(t, node); free < 9<<30 {
 			return fmt.Errorf("%d MiB are free in the image", free>>20)
+		}
+		return nil
+	})
+	before := freeIn(t, d.DataDir())
+	if err := os.Truncate(filler.Name(), 0); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, 2*time.Minute, func() error {
+		if returned := freeIn(t, d.DataDir()) - before; returned < 4<<30 {
+			return fmt.Errorf("the image has returned %d MiB to the host", returned>>20)
 		}
 		return nil
 	})
