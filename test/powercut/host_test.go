@@ -50,6 +50,7 @@ type host struct {
 func newHost(t *testing.T) *host {
 	t.Helper()
 	m := emulator.New(t, "virtio_net", "loop", "veth", "nf_conntrack_netlink")
+	m.Paced = true
 	root := m.File("root")
 	emulator.System(t, root, strings.Fields("base-files bash coreutils dash grep iproute2 kmod libc-bin mount netbase procps sed util-linux xfsprogs")...)
 	emulator.Output(t, root, "cp", "-r", m.Modules(), "lib")

@@ -198,7 +198,7 @@ func TestPowerCuts(t *testing.T) {
 	m := &model{host: newHost(t), snapshots: map[string][]int{}}
 	m.boot()
 	m.paused.id = m.create(client.CreateSandboxRequest{AutoPause: true})
-	m.periodic.id = m.create(client.CreateSandboxRequest{Metadata: map[string]string{client.CheckpointEveryKey: "10s"}})
+	m.periodic.id = m.create(client.CreateSandboxRequest{Metadata: map[string]string{client.CheckpointEveryKey: "3s"}})
 	m.write(&m.paused)
 	m.write(&m.periodic)
 	requests := map[string]int{} // of the last complete save of each kind

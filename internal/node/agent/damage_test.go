@@ -1,0 +1,54 @@
+package agent
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+)
+
+// damagePages hashes a checkpoint of createWithPages, and then changes its pages.
+func (n *node) damagePages(id string) {
+	n.m.check(n.saves.Verify(n.m.t.Context(), id))
+	f, err := os.OpenFile(filepath.Join(n.m.dir, "snapshots", id, "state", "pages"), os.O_WRONLY, 0)
+	n.m.check(err)
+	_, err = f.WriteAt([]byte("rot"), pagesBytes/2)
+	n.m.check(errors.Join(err, f.Close()))
+}
+
+// The first source is damaged. The bucket's copy completes the download, and then replaces the damaged one.
+func TestFetchSkipsDamagedCopy(t *testing.T) {
+	const id = "snapshot"
+	b, m, other := newBucket(t), newTestHost(t), newTestHost(t)
+	m.bucket, other.bucket = b, b
+	n, to, w := pair(m, other, 2)
+	n.createWithPages(id, w.image)
+	_, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id})
+	m.check(err)
+	n.damagePages(id)
+	to.fetchPages(&agentv1.FetchRequest{CheckpointId: id, Peers: w.add(n), Bucket: true}, true)
+	n.eventually("the withdrawal", func() bool { return !slices.Contains(n.checkpoints(), id) })
+	n.fetchPages(&agentv1.FetchRequest{CheckpointId: id, Peers: w.add(to)}, true)
+}
+
+func TestDamagedCheckpointIsNotStored(t *testing.T) {
+	const id = "pause-s-1-a"
+	for _, format := range []int64{0, types.CheckpointFormat} {
+		b, m := newBucket(t), newTestHost(t)
+		m.bucket = b
+		m.server.format.Store(format)
+		n, _, w := pair(m, newTestHost(t), 2)
+		n.eventually("the format", func() bool { return n.guests.incremental.Load() == (format > 0) })
+		n.createWithPages(id, w.image)
+		n.damagePages(id)
+		_, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id})
+		if heads, _ := b.List(t.Context(), "checkpoints/"+id+"/head.json"); err == nil || !strings.Contains(err.Error(), "damaged") || len(heads) > 0 {
+			t.Errorf("format %d: got %v and %q; want an error that names the damage, and no checkpoint", format, err, heads)
+		}
+	}
+}
