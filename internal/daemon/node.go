@@ -96,9 +96,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		Registerer: d.metrics, Logger: d.log, MemberOf: link.MemberFrom, EgressFilter: parts.network,
 	}
 	cfg := d.agentConfig(capacity)
-	d.watchLevels(&cfg, memory, parts.engine.AvailableMemory)
-	cfg.Problems, cfg.Resolvers = parts.host.last, parts.network.Resolvers
-	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
+	d.describeHost(&cfg, parts, memory)
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
 		return err
 	}
@@ -120,6 +118,13 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		d.server.cluster.addLocal(parts)
 	}
 	return d.lock.SetNodeID(jr.NodeID())
+}
+
+// describeHost gives the agent its view of the host. budget is the memory that guests may use, in bytes.
+func (d *daemon) describeHost(cfg *agent.Config, parts *nodeRole, budget int64) {
+	d.watchLevels(cfg, budget, parts.engine.AvailableMemory)
+	cfg.Problems, cfg.Resolvers = parts.host.last, parts.network.Resolvers
+	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
 }
 
 // connectNode connects the node to the server, in this process or over the link.

@@ -1,10 +1,12 @@
 package hosts_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,8 +48,7 @@ func leaveFree(t *testing.T, dir string, bytes int64) (free func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
-	if err := syscall.Fallocate(int(f.Fd()), 0, 0, freeIn(t, dir)-bytes); err != nil {
+	if err := errors.Join(syscall.Fallocate(int(f.Fd()), 0, 0, freeIn(t, dir)-bytes), f.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return func() {
@@ -58,7 +59,6 @@ func leaveFree(t *testing.T, dir string, bytes int64) (free func()) {
 }
 
 func TestFullDiskFreezesTheWriter(t *testing.T) {
-	t.Parallel()
 	for _, storage := range []string{"dir", "auto"} {
 		t.Run(storage, func(t *testing.T) {
 			d := harness.New(t, "--storage", storage, "--reserved-disk", "512MiB", "--base-sources", "dir:"+harness.TinyTree(t, "dd", "wc"), "--pool-max", "0", "--pool-min", "0")
@@ -86,7 +86,7 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 			free()
 			awaitReason(t, d, writer, "running", "")
 			awaitOutput(t, d, "status 0", "sandbox", "exec", writer, "cat done")
-			if got := run(t, d, writer, "wc -c <big"); got != fmt.Sprint(450<<20) {
+			if got := run(t, d, writer, "wc -c <big"); got != strconv.Itoa(450<<20) {
 				t.Errorf("the file has %s bytes", got)
 			}
 		})

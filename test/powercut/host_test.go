@@ -116,13 +116,13 @@ func (h *host) boot() {
 		if err != nil {
 			return // QEMU did not start
 		}
-		defer c.Close()
+		defer func() { _ = c.Close() }()
 		if err := disk.serve(c); !errors.Is(err, errPowerCut) {
 			disk.cutAfter(0)
 		}
 	})
 	h.running.Go(func() {
-		defer listener.Close()
+		defer func() { _ = listener.Close() }()
 		if err := h.machine.Boot(h.t, time.Hour); !errors.Is(err, emulator.ErrPowerOff) && h.t.Context().Err() == nil {
 			h.t.Errorf("the host stopped: %v", err)
 		}

@@ -183,12 +183,7 @@ func withDefaults(c Config) Config {
 		info, _ := os.ReadFile("/proc/cpuinfo")
 		c.CPUFeatures = cpuFlags(info)
 	}
-	if c.GrowableBytes == nil {
-		c.GrowableBytes = func() int64 { return 0 }
-	}
-	if c.ReturnedBytes == nil {
-		c.ReturnedBytes = func() int64 { return 0 }
-	}
+	c.GrowableBytes, c.ReturnedBytes = orZero(c.GrowableBytes), orZero(c.ReturnedBytes)
 	if c.Machine == (types.Resources{}) {
 		c.Machine = hostResources(c.ScratchDir)
 		c.Machine.DiskBytes += c.GrowableBytes() - c.ReturnedBytes()
@@ -215,6 +210,13 @@ func withDefaults(c Config) Config {
 	c.WarmMax = max(0, c.WarmMax)
 	c.WarmMin = max(0, min(c.WarmMin, c.WarmMax))
 	return c
+}
+
+func orZero(f func() int64) func() int64 {
+	if f == nil {
+		return func() int64 { return 0 }
+	}
+	return f
 }
 
 func orDefault[T comparable](v *T, d T) {

@@ -62,7 +62,7 @@ type images interface {
 }
 
 // checkpoints stores saved sandboxes.
-type checkpoints interface {
+type checkpoints interface { //nolint:interfacebloat // the whole lifecycle of a checkpoint
 	Begin(id string) (*checkpoint.Staging, error)
 	Commit(st *checkpoint.Staging, m checkpoint.Manifest) (checkpoint.Manifest, error)
 	List() []checkpoint.Manifest

@@ -1,7 +1,8 @@
 package pressure
 
 import (
-	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,13 +33,13 @@ func TestObserve(t *testing.T) {
 	} {
 		var tr Tracker
 		for i, s := range steps {
-			got := ""
+			var got strings.Builder
 			all := []Usage{{ID: "a", Bytes: s.a * mib, Written: s.writtenByA * mib}, {ID: "b", Bytes: s.b * mib}}
 			for _, u := range tr.Observe(Level{Free: s.free * mib, Floor: 1000 * mib}, all, time.Time{}) {
-				got += string(u.ID)
+				got.WriteString(string(u.ID))
 			}
-			if got != s.want {
-				t.Errorf("%s: step %d stops %q, want %q", name, i, got, s.want)
+			if got.String() != s.want {
+				t.Errorf("%s: step %d stops %q, want %q", name, i, &got, s.want)
 			}
 		}
 	}
@@ -59,7 +60,7 @@ func TestManyWritersLeaveSpace(t *testing.T) {
 		all, stopped := make([]Usage, writers), map[types.SandboxID]bool{}
 		for len(stopped) < writers && l.Free > 0 {
 			for i := range all {
-				if all[i].ID = types.SandboxID(fmt.Sprint(i)); !stopped[all[i].ID] {
+				if all[i].ID = types.SandboxID(strconv.Itoa(i)); !stopped[all[i].ID] {
 					all[i].Bytes, l.Free = all[i].Bytes+mib, l.Free-mib
 				}
 			}

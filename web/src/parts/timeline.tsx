@@ -8,7 +8,7 @@ import '../styles/timeline.css'
 
 type Event = Schema<'Event'>
 
-const bad = /failed|lost|crashed|out_of_memory|node_down/
+const bad = /failed|lost|crashed|out_of_memory|frozen|damaged|node_down/
 const odd = /suspect|pressure|outdated|stuck|filling|kill_wanted|timed_out/
 const good = /created|started|running|resumed|ready|built|found|joined|room|uncordoned/
 
