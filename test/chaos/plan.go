@@ -118,11 +118,10 @@ type card struct {
 func deck() []card {
 	return []card{
 		{Kill, "node", ""},
-		{Kill, "node", ""},
+		{Reboot, "node", ""},
 		{Kill, "server", ""},
 		{Kill, "proxy", ""},
 		{Power, "node", ""},
-		{Reboot, "node", ""},
 		{Halt, "node", ""},
 		{Halt, "server", ""},
 		{Freeze, "node", ""},

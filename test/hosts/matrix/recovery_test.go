@@ -51,9 +51,12 @@ func recoverFromPowerLoss(t *testing.T, s *subject) (*subject, error) {
 func runningAtHome(t *testing.T, s *subject) []client.Sandbox {
 	t.Helper()
 	var all []client.Sandbox
-	for b, err := range s.api.AllSandboxes(t.Context(), client.ListSandboxesOptions{Node: s.cluster.Nodes[0].Name, States: []string{"running", "paused"}}) {
+	for b, err := range s.api.AllSandboxes(t.Context(), client.ListSandboxesOptions{Node: s.get(t).NodeID, States: []string{"running", "paused"}}) {
 		must(t, err)
 		all = append(all, b)
+	}
+	if len(all) == 0 {
+		t.Fatal("the list omits the sandbox")
 	}
 	return all
 }
