@@ -19,6 +19,10 @@ func TestMatrixOnV2(t *testing.T) {
 
 func TestChaosOnV2(t *testing.T) { runLabTest(t, "test/chaos", "TestChaos") }
 
+func TestFullDiskOnV2(t *testing.T) { runLabTest(t, "test/hosts", "TestFullDiskFreezesTheWriter") }
+
+func TestFullMemoryOnV2(t *testing.T) { runLabTest(t, "test/hosts", "TestFullMemoryPausesTheLargest") }
+
 // runLabTest runs a test of real daemons in a VM with cgroup v2. programs are those that the test would compile.
 func runLabTest(t *testing.T, pkg, test string, programs ...string) {
 	t.Helper()
@@ -48,7 +52,7 @@ func runLabTest(t *testing.T, pkg, test string, programs ...string) {
 func labSystem(t *testing.T, m *emulator.Machine) string {
 	t.Helper()
 	root := m.File("root")
-	emulator.System(t, root, strings.Fields("base-files bash coreutils dash e2fsprogs grep iproute2 kmod libc-bin mount netbase nftables procps sed util-linux")...)
+	emulator.System(t, root, strings.Fields("base-files bash coreutils dash e2fsprogs grep iproute2 kmod libc-bin mount netbase nftables procps sed util-linux xfsprogs")...)
 	emulator.Output(t, root, "cp", "-r", m.Modules(), "lib")
 	emulator.Output(t, root, "chroot", ".", "sh", "-ec", `depmod "$(ls /lib/modules)"; rm -rf /var/run; ln -s /run /var/run; echo 127.0.0.1 localhost >/etc/hosts`)
 	return root
