@@ -214,6 +214,7 @@ func (d *daemon) build(ctx context.Context) error {
 		build  func(context.Context) error
 	}{
 		{true, d.readLaunch},
+		{d.roles.Node, func(context.Context) error { return d.cfg.CheckContainerHost(d.roles.Server, d.launched != nil) }},
 		{true, d.chooseOverlay},
 		{d.roles.Node, d.openStorage},
 		{d.roles.Node, func(context.Context) error { datadir.ReleaseSpare(d.cfg.DataDir); return nil }}, // it may be in the storage image

@@ -23,8 +23,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
+	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
+	"github.com/cloister-dev/cloister/internal/engine/mux"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/node/agent"
@@ -52,6 +54,8 @@ type nodeRole struct {
 	agent   *agent.Agent
 	uplink  *uplink
 	host    *hostWatch
+	// otherEngines are the sandbox engines in addition to engine.
+	otherEngines map[types.Engine]engine.Engine
 	// sentries are the binaries that engine runs sandboxes in.
 	sentries *sentry.Store
 	// localAPI serves the node's local API, and history stores its events. Both are nil if the server is in the same process.
@@ -125,6 +129,15 @@ func (d *daemon) describeHost(cfg *agent.Config, parts *nodeRole, budget int64) 
 	d.watchLevels(cfg, budget, parts.engine.AvailableMemory)
 	cfg.Problems, cfg.Resolvers = parts.host.last, parts.network.Resolvers
 	cfg.NetworkPrefixes = func() []netip.Prefix { return parts.network.Inspect().Prefixes }
+}
+
+// addEngine makes the node run and announce another sandbox engine.
+func (n *nodeRole) addEngine(cfg *agent.Config, deps *agent.Deps, name types.Engine, e engine.Engine) {
+	caps := e.Caps()
+	caps.Name = name.NodeCapability()
+	cfg.Engines = append(cfg.Engines, caps)
+	n.otherEngines[name] = e
+	deps.Engine = mux.New(n.engine, n.otherEngines)
 }
 
 // connectNode connects the node to the server, in this process or over the link.
@@ -224,7 +237,7 @@ func (d *daemon) nodeParts(ctx context.Context, id types.NodeID, memory int64) (
 	if err != nil {
 		return nil, fmt.Errorf("open the overlay network: %w", err)
 	}
-	n := &nodeRole{engine: eng, sentries: sentries, host: &hostWatch{cfg: d.cfg, network: networks, log: d.log}}
+	n := &nodeRole{engine: eng, otherEngines: map[types.Engine]engine.Engine{}, sentries: sentries, host: &hostWatch{cfg: d.cfg, network: networks, log: d.log}}
 	n.network, err = d.withEgress(n, between)
 	return n, err
 }

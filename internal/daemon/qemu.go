@@ -5,8 +5,6 @@ import (
 	"log/slog"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/engine/mux"
 	"github.com/cloister-dev/cloister/internal/engine/qemu"
 	"github.com/cloister-dev/cloister/internal/node/agent"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
@@ -32,9 +30,6 @@ func (d *daemon) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Conf
 		cfg.LacksEngine(types.EngineQEMU.NodeCapability(), err)
 		return nil
 	}
-	caps := e.Caps()
-	caps.Name = types.EngineQEMU.NodeCapability()
-	cfg.Engines = append(cfg.Engines, caps)
-	deps.Engine = mux.New(n.engine, map[types.Engine]engine.Engine{types.EngineQEMU: e})
+	n.addEngine(cfg, deps, types.EngineQEMU, e)
 	return nil
 }

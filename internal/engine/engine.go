@@ -1,4 +1,4 @@
-// Package engine defines the interface between a node and the runtimes that run its sandboxes, gVisor and QEMU.
+// Package engine defines the interface between a node and the runtimes that run its sandboxes, gVisor, QEMU and runc.
 //
 // A guest is the running instance of a sandbox. This package contains the shared types and the Registry that engines track their guests in.
 // It has no policy and no networking. The implementations are in subpackages, and each passes the suite in enginetest.
@@ -90,6 +90,13 @@ type Extractor interface {
 	// ExtractFiles writes the files of spec.Checkpoint into the empty directory dir, as a Save with SaveFiles would. The guest does not
 	// run, and needs neither its network nor its mounts. spec.ID is in use during the call. The errors are those of Start and Save.
 	ExtractFiles(ctx context.Context, spec Spec, dir string) (Saved, error)
+}
+
+// Salvager is an Engine that retains the files of a guest that has exited, also after a reboot of the host. List shows such a guest until Stop.
+type Salvager interface {
+	// Salvage writes the guest's files into the empty directory dir and flushes them, as a Save with SaveFiles would. It may be repeated.
+	// Errors: ErrNotFound if the engine has no files of the guest; ErrConflict if the guest is running; ErrUnavailable if a retry may succeed.
+	Salvage(ctx context.Context, id types.SandboxID, dir string) (Saved, error)
 }
 
 // Versioner is an Engine that restores a memory checkpoint with the runtime version that wrote it.

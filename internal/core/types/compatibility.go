@@ -24,6 +24,9 @@ type Compatibility struct {
 	// Recovers means that the node has CapabilityRecovery. NeedsRecovery means that the sandbox requires it.
 	Recovers      bool `json:"-"`
 	NeedsRecovery bool `json:"needs_recovery,omitempty"`
+	// RunsStartup means that the node has CapabilityStartup. NeedsStartup means that the sandbox requires it.
+	RunsStartup  bool `json:"-"`
+	NeedsStartup bool `json:"-"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM. Such a node also restores the checkpoints of other nodes.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }
@@ -34,6 +37,9 @@ const CapabilityEgress = "egress_rules"
 // CapabilityStages is the engine capability with which a node announces that its builds support stages, mounts and services.
 const CapabilityStages = "build_stages"
 
+// CapabilityStartup is the engine capability with which a node announces that it runs GuestSettings.Startup.
+const CapabilityStartup = "startup"
+
 // CapabilityGVisorKVM is the engine capability with which a node announces that it uses gVisor's KVM platform.
 const CapabilityGVisorKVM = "kvm_platform"
 
@@ -41,7 +47,7 @@ const CapabilityGVisorKVM = "kvm_platform"
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{
 		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
-		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers,
+		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers, RunsStartup: n.RunsStartup,
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -56,7 +62,8 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 	}
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
 		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
-		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM) && (m.Recovers || !source.NeedsRecovery)
+		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM) && (m.Recovers || !source.NeedsRecovery) &&
+		(m.RunsStartup || !source.NeedsStartup)
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -79,6 +86,16 @@ func (m *Compatibility) WithRecovery() *Compatibility {
 		own = *m
 	}
 	own.NeedsRecovery = true
+	return &own
+}
+
+// WithStartup returns the properties that a sandbox depends on if it runs a start command at each boot. m may be nil.
+func (m *Compatibility) WithStartup() *Compatibility {
+	var own Compatibility
+	if m != nil {
+		own = *m
+	}
+	own.NeedsStartup = true
 	return &own
 }
 
@@ -116,6 +133,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return "runs an earlier version, which cannot build this template: upgrade it"
 	case source.NeedsRecovery && !m.Recovers:
 		return "runs an earlier version, which has no recovery points: upgrade it"
+	case source.NeedsStartup && !m.RunsStartup:
+		return "runs an earlier version, which cannot run the template's start command at boot: upgrade it"
 	case m.SecurityLevel < source.SecurityLevel:
 		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
 	}

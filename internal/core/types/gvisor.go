@@ -16,7 +16,7 @@ func OlderGVisor(a, b string) bool {
 
 // GVisor returns the gVisor version that the sandbox's processes run on or are saved by, or "" if it has no such processes.
 func (b *Sandbox) GVisor() string {
-	if b.Engine != "" || b.PausedKind == CheckpointFiles || b.State.Ended() {
+	if !b.Engine.UsesSentry() || b.PausedKind == CheckpointFiles || b.State.Ended() {
 		return ""
 	}
 	return cmp.Or(b.EngineVersion, FirstGVisor)
@@ -25,7 +25,7 @@ func (b *Sandbox) GVisor() string {
 // GVisor returns the gVisor version that sandboxes of the build start on, or "" if they get the current one.
 func (b *Build) GVisor() string {
 	switch {
-	case b.Engine != "" || b.Checkpoint != CheckpointMemory:
+	case !b.Engine.UsesSentry() || b.Checkpoint != CheckpointMemory:
 		return ""
 	case b.MadeOn == nil:
 		return FirstGVisor

@@ -58,6 +58,8 @@ type Replica struct {
 	MadeOn *Compatibility `json:"made_on,omitempty"`
 	// Engine is the sandbox's engine. Nodes without it cannot recover the sandbox.
 	Engine Engine `json:"engine,omitempty"`
+	// Project is the name of the sandbox's project. It is empty in the records of earlier versions.
+	Project string `json:"project,omitempty"`
 	// Where is the part of the sandbox's metadata that constrains its placement.
 	Where map[string]string `json:"where,omitempty"`
 	// Sandbox is set if Checkpoint is a recovery point, which the sandbox has run past. It has the sandbox's latest known settings.

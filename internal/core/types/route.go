@@ -32,7 +32,8 @@ func (r *Route) Differs(seen Route) bool {
 func (b *Sandbox) Route() Route {
 	return Route{
 		ID: b.ID, Node: b.NodeID, State: b.State, Reason: b.Reason, Generation: b.Generation, Secure: b.Secure,
-		AutoResume: b.AutoResume && b.PausedKind != CheckpointFiles, // a files-only checkpoint has no processes to serve the request
+		// A files-only checkpoint has no processes to serve the request. An engine that saves nothing else starts them again.
+		AutoResume: b.AutoResume && (b.PausedKind != CheckpointFiles || !b.Engine.SavesMemory()),
 		Ports:      b.Ports, Agent: b.AgentToken,
 	}
 }

@@ -88,6 +88,8 @@ type Sandbox struct {
 	Address string `json:"address,omitempty"`
 	// Engine is fixed for the sandbox's lifetime.
 	Engine Engine `json:"engine,omitempty"`
+	// Emulated means that it is in a VM on a node without KVM. Only the server sets it.
+	Emulated bool `json:"emulated,omitempty"`
 	// EngineVersion is the gVisor version that it last ran on; empty in records of 0.1 and 0.2. See GVisor.
 	EngineVersion string `json:"engine_version,omitempty"`
 	// Resumes counts how often it was resumed. Nodes of 0.1 and 0.2 do not count.
@@ -169,4 +171,10 @@ type Node struct {
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 	// Recovers means that the node has CapabilityRecovery.
 	Recovers bool `json:"recovers,omitempty"`
+	// RunsStartup means that the node has CapabilityStartup.
+	RunsStartup bool `json:"runs_startup,omitempty"`
+	// Emulates means that the node runs VMs without KVM.
+	Emulates bool `json:"emulates,omitempty"`
+	// Projects are the projects that the node is dedicated to.
+	Projects Dedication `json:"projects,omitempty"`
 }

@@ -25,6 +25,16 @@ type GuestSettings struct {
 	// User defaults to "user", and WorkDir to that user's home directory.
 	User    string `json:"user,omitempty"`
 	WorkDir string `json:"work_dir,omitempty"`
+	// Startup is set for a sandbox that runs its template's start command at each boot, and for the snapshots of such a sandbox.
+	Startup *Startup `json:"startup,omitempty"`
+}
+
+// Startup has the start and ready commands of a template, either of which may be empty. It is immutable.
+type Startup struct {
+	Command string `json:"command,omitempty"`
+	Ready   string `json:"ready,omitempty"`
+	// Guest has the settings that the commands ran with in the build.
+	Guest GuestSettings `json:"guest,omitzero"`
 }
 
 // ImageConfig is the part of an image's configuration that sandboxes do not use. A push preserves it.
@@ -90,8 +100,9 @@ type Template struct {
 	CheckpointEvery string `json:"checkpoint_every,omitempty"`
 	// Egress are the outbound rules of its builds, and of its sandboxes that request none.
 	Egress *EgressRules `json:"egress,omitempty"`
-	// Engine is the default engine of its sandboxes.
+	// Engine is the default engine of its sandboxes. EngineSet distinguishes a choice of gVisor from no choice. See EngineName.
 	Engine    Engine    `json:"engine,omitempty"`
+	EngineSet bool      `json:"engine_set,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
 }
@@ -167,7 +178,7 @@ type Build struct {
 	CheckpointBytes int64          `json:"checkpoint_bytes,omitempty"`
 	// MadeOn describes the host that created the checkpoint; nil if unknown.
 	MadeOn *Compatibility `json:"made_on,omitempty"`
-	// Engine created the checkpoint. No other engine can restore it.
+	// Engine created the checkpoint, or ran the start command. No other engine can restore the checkpoint.
 	Engine    Engine        `json:"engine,omitempty"`
 	Resources Resources     `json:"resources"`
 	Guest     GuestSettings `json:"guest,omitzero"`

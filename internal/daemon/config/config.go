@@ -119,6 +119,11 @@ type Config struct {
 
 	AllowInsecureSandboxes bool `name:"allow-insecure-sandboxes" help:"for old clients that send no access token: POST /sandboxes without secure: true creates a sandbox in which anyone who knows its ID can run commands, as in version 0.1 (roles with a server only)"`
 
+	DefaultEngine     string   `name:"default-engine" help:"engine of the sandboxes whose request, template and project select none: gvisor, qemu or container; only the server's value applies"`
+	RequireKVM        bool     `name:"require-kvm" help:"start no VM and no sandbox of the qemu engine on a node without KVM, where emulation is slow and is no security boundary; only the server's value applies"`
+	ContainerProjects []string `name:"container-projects" help:"trusted projects that may use the container engine on this node, which then serves no other project; empty disables the engine"`
+	ContainerOnServer bool     `name:"container-on-server" help:"allow container-projects on a server or a launched host, where an escape from a container compromises the whole cluster"`
+
 	OvercommitCPU      float64 `name:"overcommit-cpu" help:"CPU overcommit ratio: sandbox CPUs admitted per host CPU; idle sandboxes use no CPU time"`
 	OvercommitMemory   float64 `name:"overcommit-memory" help:"memory overcommit ratio, relative to host memory minus reserved-memory; 1 disables overcommit"`
 	OvercommitDisk     float64 `name:"overcommit-disk" help:"disk overcommit ratio, relative to free disk space minus reserved-disk; 1 disables overcommit"`
@@ -217,6 +222,7 @@ func Default() *Config {
 		StoragePlugins: "/usr/lib/cloister/storage",
 		ACMEDirectory:  letsEncrypt,
 		KernelDir:      "/",
+		DefaultEngine:  types.EngineGVisor.String(),
 		StorageSecrets: "/etc/cloister/storage",
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,

@@ -18,7 +18,7 @@ import (
 // validate returns all errors, each with the setting, its value and the remedy.
 func (c *Config) validate() error {
 	_, err := c.SchedulerPolicy()
-	return errors.Join(c.validateListening(), c.validateSizes(), c.validateNetwork(), c.validateOperation(), c.validateAudit(), c.validateSignOn(), c.validateCluster(), c.validateBucket(), c.validateBackup(), c.validateStorage(), c.validateACME(), err)
+	return errors.Join(c.validateListening(), c.validateSizes(), c.validateNetwork(), c.validateOperation(), c.validateAudit(), c.validateSignOn(), c.validateCluster(), c.validateBucket(), c.validateBackup(), c.validateStorage(), c.validateACME(), c.validateEngines(), err)
 }
 
 func (c *Config) validateListening() error {

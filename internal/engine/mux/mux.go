@@ -27,7 +27,7 @@ type Main interface { //nolint:interfacebloat // it only combines the optional i
 	engine.Sharer
 }
 
-// Engines dispatches calls to several engines. Optional features such as prestarts use the main engine.
+// Engines dispatches calls to several engines. Prestarts, and the calls about gVisor's versions and shared files, use the main engine.
 type Engines struct {
 	Main
 	others map[types.Engine]engine.Engine
@@ -36,6 +36,8 @@ type Engines struct {
 var (
 	_ Main                   = (*Engines)(nil)
 	_ engine.BootSnapshotter = (*Engines)(nil)
+	_ engine.Meter           = (*Engines)(nil)
+	_ engine.Salvager        = (*Engines)(nil)
 )
 
 // New combines a main engine with others.
@@ -114,30 +116,4 @@ func (es *Engines) Save(ctx context.Context, id types.SandboxID, spec engine.Sav
 func (es *Engines) Thaw(ctx context.Context, id types.SandboxID) error {
 	_, err := dispatch(es, func(e engine.Engine) (struct{}, error) { return struct{}{}, e.Thaw(ctx, id) })
 	return err
-}
-
-// Mount implements engine.Mounter. It returns ErrUnsupported if the guest's engine has no mounts.
-func (es *Engines) Mount(ctx context.Context, id types.SandboxID, m engine.Mount) error {
-	_, err := dispatch(es, func(e engine.Engine) (struct{}, error) {
-		if with, ok := e.(engine.Mounter); ok {
-			return struct{}{}, with.Mount(ctx, id, m)
-		}
-		if _, err := e.Stats(ctx, id); err != nil {
-			return struct{}{}, err
-		}
-		return struct{}{}, errdefs.Unsupportedf("sandbox %s runs in a VM and cannot mount volumes", id)
-	})
-	return err
-}
-
-// SaveBootSnapshot implements engine.BootSnapshotter. It does nothing if the guest's engine has no boot snapshots.
-func (es *Engines) SaveBootSnapshot(ctx context.Context, id types.SandboxID) error {
-	for _, e := range es.others {
-		if with, ok := e.(engine.BootSnapshotter); ok {
-			if err := with.SaveBootSnapshot(ctx, id); !errors.Is(err, errdefs.ErrNotFound) {
-				return err
-			}
-		}
-	}
-	return nil
 }

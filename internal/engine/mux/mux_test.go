@@ -68,3 +68,37 @@ func TestCallsAreRoutedByEngine(t *testing.T) {
 		t.Errorf("unknown engine: got %v, want ErrUnsupported", err)
 	}
 }
+
+func TestOptionalCallsReachTheGuestsEngine(t *testing.T) {
+	host := fake.NewHost()
+	es := mux.New(first{Engine: fake.New(fake.NewHost())}, map[types.Engine]engine.Engine{
+		types.EngineQEMU: plain{fake.New(fake.NewHost())}, types.EngineContainer: fake.Salvaging{Engine: fake.New(host)},
+	})
+	vm, box := spec(types.EngineQEMU), spec(types.EngineContainer)
+	for _, s := range []engine.Spec{vm, box} {
+		if err := es.Start(t.Context(), s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := es.Mount(t.Context(), box.ID, engine.Mount{Dir: t.TempDir(), Path: "/data"}); err != nil {
+		t.Errorf("mount: %v", err)
+	}
+	if err := es.Freeze(t.Context(), box.ID); err != nil || !host.Frozen(box.ID) {
+		t.Errorf("freeze: %v; frozen: %t", err, host.Frozen(box.ID))
+	}
+	if err := es.Freeze(t.Context(), vm.ID); !errors.Is(err, errdefs.ErrUnsupported) {
+		t.Errorf("freeze on an engine without a freezer: got %v, want ErrUnsupported", err)
+	}
+	if err := es.Freeze(t.Context(), spec("").ID); !errors.Is(err, errdefs.ErrNotFound) {
+		t.Errorf("freeze of a missing guest: got %v, want ErrNotFound", err)
+	}
+	if err := host.Crash(box.ID); err != nil {
+		t.Fatal(err)
+	}
+	if saved, err := es.Salvage(t.Context(), box.ID, t.TempDir()); err != nil || saved.Bytes == 0 {
+		t.Errorf("salvage: got %+v, %v", saved, err)
+	}
+	if _, err := es.Salvage(t.Context(), vm.ID, t.TempDir()); !errors.Is(err, errdefs.ErrNotFound) {
+		t.Errorf("salvage on an engine that retains no files: got %v, want ErrNotFound", err)
+	}
+}

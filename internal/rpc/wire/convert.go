@@ -16,12 +16,20 @@ import (
 
 // GuestToWire encodes guest settings.
 func GuestToWire(g types.GuestSettings) *agentv1.GuestSettings {
-	return &agentv1.GuestSettings{Env: g.Env, User: g.User, Workdir: g.WorkDir}
+	w := &agentv1.GuestSettings{Env: g.Env, User: g.User, Workdir: g.WorkDir}
+	if s := g.Startup; s != nil {
+		w.Startup = &agentv1.Startup{Command: s.Command, Ready: s.Ready, Guest: GuestToWire(s.Guest)}
+	}
+	return w
 }
 
 // GuestFromWire decodes guest settings.
 func GuestFromWire(w *agentv1.GuestSettings) types.GuestSettings {
-	return types.GuestSettings{Env: maps.Clone(w.GetEnv()), User: w.GetUser(), WorkDir: w.GetWorkdir()}
+	g := types.GuestSettings{Env: maps.Clone(w.GetEnv()), User: w.GetUser(), WorkDir: w.GetWorkdir()}
+	if s := w.GetStartup(); s != nil {
+		g.Startup = &types.Startup{Command: s.GetCommand(), Ready: s.GetReady(), Guest: GuestFromWire(s.GetGuest())}
+	}
+	return g
 }
 
 // CheckpointKind decodes a checkpoint kind. Unspecified means memory.

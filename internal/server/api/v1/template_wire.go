@@ -28,7 +28,8 @@ func templateBuildToWire(b types.Build) client.TemplateBuild {
 	return client.TemplateBuild{
 		ID: b.ID, State: b.State, Error: b.Error, FailedStep: b.FailedStep, ImageDigest: b.ImageDigest, ImageBytes: b.ImageBytes,
 		Checkpoint: string(b.Checkpoint), CheckpointBytes: b.CheckpointBytes, Resources: resourcesToWire(b.Resources),
-		Guest: client.GuestSettings(b.Guest), StartCommand: b.StartCommand, ReadyCommand: b.ReadyCommand, Source: b.Source,
+		Guest:        client.GuestSettings{Env: b.Guest.Env, User: b.Guest.User, WorkDir: b.Guest.WorkDir},
+		StartCommand: b.StartCommand, ReadyCommand: b.ReadyCommand, Source: b.Source,
 		CreatedAt: b.CreatedAt, FinishedAt: b.FinishedAt,
 	}
 }

@@ -52,8 +52,10 @@ type RegisterRequest struct {
 	NetworkPrefixes []string `protobuf:"bytes,16,rep,name=network_prefixes,json=networkPrefixes,proto3" json:"network_prefixes,omitempty"`
 	// Why the node lacks an optional engine, by the name that it would have in engines.
 	MissingEngines map[string]string `protobuf:"bytes,17,rep,name=missing_engines,json=missingEngines,proto3" json:"missing_engines,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The names of the only projects that the node serves; empty for all.
+	Projects      []string `protobuf:"bytes,18,rep,name=projects,proto3" json:"projects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterRequest) Reset() {
@@ -205,6 +207,13 @@ func (x *RegisterRequest) GetMissingEngines() map[string]string {
 	return nil
 }
 
+func (x *RegisterRequest) GetProjects() []string {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
 type Engine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -277,9 +286,12 @@ type RegisterResponse struct {
 	// sentry from a peer or the bucket. Servers of 0.1 and 0.2 send none.
 	TrustedSentries []string `protobuf:"bytes,4,rep,name=trusted_sentries,json=trustedSentries,proto3" json:"trusted_sentries,omitempty"`
 	// The certificate of the egress CA as PEM, for sandboxes with header injection. Servers of 0.1 and 0.2 send none.
-	EgressCa      string `protobuf:"bytes,5,opt,name=egress_ca,json=egressCa,proto3" json:"egress_ca,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	EgressCa string `protobuf:"bytes,5,opt,name=egress_ca,json=egressCa,proto3" json:"egress_ca,omitempty"`
+	// The server sends the node only the data of RegisterRequest.projects. Without this, a dedicated node rejects data whose project it
+	// cannot tell.
+	HonorsProjects bool `protobuf:"varint,6,opt,name=honors_projects,json=honorsProjects,proto3" json:"honors_projects,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
@@ -345,6 +357,13 @@ func (x *RegisterResponse) GetEgressCa() string {
 		return x.EgressCa
 	}
 	return ""
+}
+
+func (x *RegisterResponse) GetHonorsProjects() bool {
+	if x != nil {
+		return x.HonorsProjects
+	}
+	return false
 }
 
 type ReportRequest struct {
@@ -938,7 +957,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x06\n" +
+	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x06\n" +
 	"\x0fRegisterRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -958,7 +977,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"replicaIds\x12\x16\n" +
 	"\x06rights\x18\x0f \x01(\x05R\x06rights\x12)\n" +
 	"\x10network_prefixes\x18\x10 \x03(\tR\x0fnetworkPrefixes\x12U\n" +
-	"\x0fmissing_engines\x18\x11 \x03(\v2,.node.v1.RegisterRequest.MissingEnginesEntryR\x0emissingEngines\x1a9\n" +
+	"\x0fmissing_engines\x18\x11 \x03(\v2,.node.v1.RegisterRequest.MissingEnginesEntryR\x0emissingEngines\x12\x1a\n" +
+	"\bprojects\x18\x12 \x03(\tR\bprojects\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -968,13 +988,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Engine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
-	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xc8\x01\n" +
+	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xf1\x01\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x03R\x05epoch\x12!\n" +
 	"\ftoken_secret\x18\x02 \x01(\fR\vtokenSecret\x123\n" +
 	"\x15acknowledged_sequence\x18\x03 \x01(\x03R\x14acknowledgedSequence\x12)\n" +
 	"\x10trusted_sentries\x18\x04 \x03(\tR\x0ftrustedSentries\x12\x1b\n" +
-	"\tegress_ca\x18\x05 \x01(\tR\begressCa\"\xa1\x03\n" +
+	"\tegress_ca\x18\x05 \x01(\tR\begressCa\x12'\n" +
+	"\x0fhonors_projects\x18\x06 \x01(\bR\x0ehonorsProjects\"\xa1\x03\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x03R\x05epoch\x12)\n" +
