@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/qmp"
 )
 
@@ -64,8 +65,7 @@ type Engine struct {
 	log   *slog.Logger
 	start bootFiles
 
-	// blanks serializes the creation of empty disks.
-	blanks sync.Mutex
+	blanks guestdisk.Blanks
 	// snapshots is read-locked while a guest starts from a boot snapshot. converting has the keys of the snapshots that are being built, and
 	// work tracks those goroutines.
 	snapshots  sync.RWMutex
@@ -94,7 +94,7 @@ func New(cfg Config) (*Engine, error) {
 			return nil, fmt.Errorf("create runtime directory: %w", err)
 		}
 	}
-	e := &Engine{cfg: cfg, log: cfg.Logger}
+	e := &Engine{cfg: cfg, log: cfg.Logger, blanks: guestdisk.Blanks{Dir: filepath.Join(cfg.Root, blankDir)}}
 	e.guests = engine.NewRegistry(cfg.Root, e.adopt)
 	var err error
 	if e.start, err = e.prepareBootFiles(); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/qmp"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/vminit"
-	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
 const (
@@ -175,26 +175,12 @@ func classifyTransferError(err error) error {
 
 // copyDisk copies the disk of a frozen guest.
 func (g *guest) copyDisk(path string) (engine.Saved, error) {
-	var saved engine.Saved
 	from, err := g.openDisk()
 	if err != nil {
-		return saved, err
+		return engine.Saved{}, err
 	}
-	defer func() { _ = from.Close() }()                                     // read-only
-	to, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, fileMode) //nolint:gosec // in the caller's directory
-	if err != nil {
-		return saved, err
-	}
-	shared, err := sparse.Clone(to, from)
-	if err == nil {
-		err = to.Sync()
-	}
-	if shared {
-		saved.SharedBytes = allocated(to)
-	} else {
-		saved.Bytes = allocated(to)
-	}
-	return saved, errors.Join(err, to.Close())
+	defer func() { _ = from.Close() }() // read-only
+	return guestdisk.Save(from, path)
 }
 
 // Thaw implements engine.Engine.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/qmp"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/tap"
@@ -177,7 +178,7 @@ func (s *startOp) open(ctx context.Context) error {
 		}
 		s.files = append(s.files, f)
 	}
-	image, err := openImage(s.spec.RootFS)
+	image, err := guestdisk.OpenImage(s.spec.RootFS)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
 )
 
 // Stop implements engine.Engine.
@@ -155,7 +156,7 @@ func (e *Engine) Stats(_ context.Context, id types.SandboxID) (engine.Stats, err
 	}
 	s := e.cfg.Groups.Usage(string(id))
 	if disk, err := g.openDisk(); err == nil {
-		s.DiskBytes = allocated(disk)
+		s.DiskBytes = guestdisk.Allocated(disk)
 		_ = disk.Close() // read-only
 	}
 	return s, nil
