@@ -15,6 +15,14 @@ func has(e engine.Engine, capability string) bool {
 	return slices.Contains(e.Caps().Capabilities, capability)
 }
 
+// fullest returns the kind of checkpoint that retains the most.
+func fullest(e engine.Engine) engine.SaveKind {
+	if has(e, "save_memory") {
+		return engine.SaveMemory
+	}
+	return engine.SaveFiles
+}
+
 // with wraps a test of an optional capability. An engine without the capability must reject its use.
 func with(capability string, run func(*testing.T, Host)) func(*testing.T, Host) {
 	return func(t *testing.T, m Host) {

@@ -34,13 +34,15 @@ func testMounts(t *testing.T, m Host) {
 	}
 	wantFile(t, filepath.Join(one, "x"), "first")
 	wantRead(t, m, spec, "/mnt/fixed/given", "given")
-	checkpoint := save(t, e, spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Hold: true})
+	checkpoint := save(t, e, spec.ID, engine.SaveSpec{Kind: fullest(e), Hold: true})
 	stop(t, e, spec.ID)
 
-	without := m.RestoreSpec(t, spec, checkpoint)
-	without.Mounts = spec.Mounts[:1]
-	if err := e.Start(timeoutContext(t), without); !errors.Is(err, errdefs.ErrInvalid) {
-		t.Errorf("from a checkpoint, without one of its mounts: got %v, want ErrInvalid", err)
+	if has(e, "save_memory") {
+		without := m.RestoreSpec(t, spec, checkpoint)
+		without.Mounts = spec.Mounts[:1]
+		if err := e.Start(timeoutContext(t), without); !errors.Is(err, errdefs.ErrInvalid) {
+			t.Errorf("from a checkpoint, without one of its mounts: got %v, want ErrInvalid", err)
+		}
 	}
 	other := m.RestoreSpec(t, spec, checkpoint) // with another directory, and one more mount
 	put(t, filepath.Join(two, "x"), "second")
@@ -48,7 +50,7 @@ func testMounts(t *testing.T, m Host) {
 	start(t, e, other)
 	wantRead(t, m, other, "/data/x", "second")
 	wantRead(t, m, other, "/more/x", "first")
-	last := restore(t, m, e, other, save(t, e, other.ID, engine.SaveSpec{Kind: engine.SaveMemory}))
+	last := restore(t, m, e, other, save(t, e, other.ID, engine.SaveSpec{Kind: fullest(e)}))
 	wantRead(t, m, last, "/more/x", "first")
 	stop(t, e, other.ID)
 	stop(t, e, last.ID)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -96,7 +97,7 @@ func testSaveFiles(t *testing.T, m Host) {
 	m.Put(t, spec, "other", "other")
 	first := restore(t, m, e, spec, dir)
 	wantContents(t, m, first, "", "file")
-	second := restore(t, m, e, first, save(t, e, first.ID, engine.SaveSpec{Kind: engine.SaveMemory}))
+	second := restore(t, m, e, first, save(t, e, first.ID, engine.SaveSpec{Kind: fullest(e)}))
 	wantContents(t, m, second, "", "file")
 	third := restore(t, m, e, second, save(t, e, second.ID, engine.SaveSpec{Kind: engine.SaveFiles}))
 	wantContents(t, m, third, "", "file")
@@ -181,10 +182,10 @@ func testHold(t *testing.T, m Host) {
 		}
 		wantContents(t, m, spec, "memory", "file")
 	}
-	save(t, e, spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Hold: true})
-	save(t, e, spec.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+	save(t, e, spec.ID, engine.SaveSpec{Kind: fullest(e), Hold: true})
+	save(t, e, spec.ID, engine.SaveSpec{Kind: fullest(e)})
 	wantContents(t, m, spec, "memory", "file")
-	save(t, e, spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Hold: true})
+	save(t, e, spec.ID, engine.SaveSpec{Kind: fullest(e), Hold: true})
 	stop(t, e, spec.ID)
 	wantNoGuests(t, m, e)
 }
@@ -192,7 +193,7 @@ func testHold(t *testing.T, m Host) {
 func testSaveRefuses(t *testing.T, m Host) {
 	t.Helper()
 	e, spec := m.Open(t), m.IdleSpec(t)
-	if _, err := e.Save(timeoutContext(t), spec.ID, engine.SaveSpec{Kind: engine.SaveMemory, Dir: t.TempDir()}); !errors.Is(err, errdefs.ErrNotFound) {
+	if _, err := e.Save(timeoutContext(t), spec.ID, engine.SaveSpec{Kind: fullest(e), Dir: t.TempDir()}); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("save of an unknown guest: got %v, want ErrNotFound", err)
 	}
 	if err := e.Thaw(timeoutContext(t), spec.ID); !errors.Is(err, errdefs.ErrNotFound) {
@@ -209,8 +210,8 @@ func testSaveRefuses(t *testing.T, m Host) {
 		want error
 	}{
 		{"kind", engine.SaveSpec{Kind: "else", Dir: t.TempDir()}, errdefs.ErrUnsupported},
-		{"no directory", engine.SaveSpec{Kind: engine.SaveMemory, Dir: filepath.Join(full, "none")}, errdefs.ErrInvalid},
-		{"full directory", engine.SaveSpec{Kind: engine.SaveMemory, Dir: full}, errdefs.ErrInvalid},
+		{"no directory", engine.SaveSpec{Kind: fullest(e), Dir: filepath.Join(full, "none")}, errdefs.ErrInvalid},
+		{"full directory", engine.SaveSpec{Kind: fullest(e), Dir: full}, errdefs.ErrInvalid},
 	} {
 		if _, err := e.Save(timeoutContext(t), spec.ID, tt.spec); !errors.Is(err, tt.want) {
 			t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
@@ -220,7 +221,7 @@ func testSaveRefuses(t *testing.T, m Host) {
 	ended := m.ExitingSpec(t, 0)
 	start(t, e, ended)
 	wait(t, e, ended.ID)
-	if _, err := e.Save(timeoutContext(t), ended.ID, engine.SaveSpec{Kind: engine.SaveMemory, Dir: t.TempDir()}); !errors.Is(err, errdefs.ErrNotFound) {
+	if _, err := e.Save(timeoutContext(t), ended.ID, engine.SaveSpec{Kind: fullest(e), Dir: t.TempDir()}); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("save of an exited guest: got %v, want ErrNotFound", err)
 	}
 	stop(t, e, ended.ID)
@@ -239,16 +240,20 @@ func testCheckpointRefused(t *testing.T, m Host) {
 			t.Errorf("%s: got %v, want %v", what, err, want)
 		}
 	}
-	for _, kind := range []engine.SaveKind{engine.SaveMemory, engine.SaveFiles} {
+	for _, kind := range slices.Compact([]engine.SaveKind{fullest(e), engine.SaveFiles}) {
 		refused("empty directory", t.TempDir(), errdefs.ErrInvalid)
 		dir := save(t, e, spec.ID, engine.SaveSpec{Kind: kind})
 		damage(t, dir, func(what string) { refused(string(kind)+" "+what, dir, errdefs.ErrInvalid) })
 		m.Age(t, dir)
 		refused("another version's", dir, errdefs.ErrUnsupported)
 	}
-	dir := save(t, e, spec.ID, engine.SaveSpec{Kind: engine.SaveMemory})
+	dir := save(t, e, spec.ID, engine.SaveSpec{Kind: fullest(e)})
 	other := m.IdleSpec(t)
-	other.Checkpoint, other.Limits.MemoryBytes = dir, other.Limits.MemoryBytes*2
+	if other.Checkpoint = dir; has(e, "save_memory") {
+		other.Limits.MemoryBytes *= 2
+	} else {
+		other.Limits.DiskBytes *= 2
+	}
 	if err := e.Start(timeoutContext(t), other); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("other limits: got %v, want ErrInvalid", err)
 	}
