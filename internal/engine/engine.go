@@ -252,7 +252,7 @@ type Exit struct {
 
 // Killed describes a process that was killed because its guest ran out of memory.
 type Killed struct {
-	// PID is the process ID inside the guest.
+	// PID is the process ID inside the guest. If the engine cannot know it, it is 0, and Name and MemoryBytes may be unset too.
 	PID int `json:"pid"`
 	// Name is the process's comm, at most 15 bytes. The process can set it.
 	Name string `json:"name"`

@@ -19,7 +19,7 @@ const (
 func suites() []suite {
 	return []suite{
 		{"unit", "single packages, and the simulated cluster", unitParts()},
-		{"engines", "gVisor and QEMU, also on cgroup v2 and with KVM", engineParts()},
+		{"engines", "gVisor, QEMU and containers, also on cgroup v2 and with KVM", engineParts()},
 		{"linux", "differences from Linux, and programs in a terminal", linuxParts()},
 		{"console", "the web console in a browser, and single sign-on", consoleParts()},
 		{"sdk", "E2B's SDKs and CLI, MCP, and the built-in templates", sdkParts()},
@@ -57,8 +57,8 @@ func unitParts() []part {
 		packages(tierQuick, "client", "cmd/...", "docs", "internal/...", "internal/daemon/config", "packaging/...", "test/harness", "test/sim"),
 		packages(tierIntegration,
 			// These run for long, or need programs that `make test` does not install.
-			"internal/engine/gvisor/...", "internal/engine/qemu", "internal/image", "internal/image/erofs", "internal/node/agent", "internal/node/egress",
-			"internal/node/guestnet", "internal/node/vmm", "internal/node/volume/...", "internal/rpc/link", "internal/server/store", "test/runner",
+			"internal/engine/container", "internal/engine/gvisor/...", "internal/engine/qemu", "internal/image", "internal/image/erofs", "internal/node/agent",
+			"internal/node/egress", "internal/node/guestnet", "internal/node/vmm", "internal/node/volume/...", "internal/rpc/link", "internal/server/store", "test/runner",
 			// Each of these links most of the product.
 			"internal/cli/...", "internal/daemon/...", "internal/installer/...",
 			// Each of these compiles most of the server again.
@@ -77,6 +77,11 @@ func engineParts() []part {
 		{
 			tier: tierFull, paths: []string{"internal/engine/qemu"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute,
 			tests: []string{"TestEngine", "TestOrdinaryKernel", "TestHostUpdate"},
+		},
+		{tier: tierIntegration, paths: hosts("container_"), timeout: hostTimeout},
+		{
+			tier: tierFull, paths: []string{"internal/engine/container", "test/hosts/cgroup2"}, tag: emulated, weight: twoCPUs, timeout: 70 * time.Minute,
+			tests: []string{"TestThousandCycles", "TestContainersOnV2"},
 		},
 		{
 			tier: tierFull, paths: []string{"test/kvm", "test/hosts/cgroup2/cluster_*"}, tag: emulated, nested: "kvm",

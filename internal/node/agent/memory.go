@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -40,8 +41,11 @@ func (gs *guests) watchMemory(ctx context.Context, in *instance, incarnation int
 // killedText describes the killed process, the limit and the number of other kills since the last event.
 func killedText(k engine.Killed, others int) string {
 	const mib = 1 << 20
-	text := fmt.Sprintf("out of memory: %s (process %d, %d MiB) was killed: the limit of the sandbox is %d MiB",
-		k.Name, k.PID, k.MemoryBytes/mib, k.LimitBytes/mib)
+	what := fmt.Sprintf("%s (process %d, %d MiB)", k.Name, k.PID, k.MemoryBytes/mib)
+	if k.PID == 0 {
+		what = cmp.Or(k.Name, "a process")
+	}
+	text := fmt.Sprintf("out of memory: %s was killed: the limit of the sandbox is %d MiB", what, k.LimitBytes/mib)
 	if others > 0 {
 		text += fmt.Sprintf("; %d more were killed before it", others)
 	}
