@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/guest/cgroupfs"
 )
 
 // ticksPerSecond is USER_HZ, the unit of CPU times in /proc on all supported architectures.
@@ -35,11 +37,13 @@ type metricsReport struct {
 
 func (s *Server) getMetrics(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
-	m := metricsReport{Timestamp: now.Unix(), CPUCount: runtime.NumCPU(), CPUUsedPct: s.cpu.percent(now)}
-	if text, err := os.ReadFile("/proc/meminfo"); err == nil {
+	m := metricsReport{Timestamp: now.Unix(), CPUCount: runtime.NumCPU(), CPUUsedPct: s.cpu.percent(now, s.reaper.cgroup)}
+	if s.reaper.cgroup != "" {
+		m.MemTotal, m.MemUsed, m.MemCache = s.reaper.cgroup.Memory()
+	} else if text, err := os.ReadFile("/proc/meminfo"); err == nil {
 		m.MemTotal, m.MemUsed, m.MemCache = parseMeminfo(string(text))
-		m.MemTotalMi, m.MemUsedMi = m.MemTotal/mib, m.MemUsed/mib
 	}
+	m.MemTotalMi, m.MemUsedMi = m.MemTotal/mib, m.MemUsed/mib
 	var disk unix.Statfs_t
 	if err := unix.Statfs(s.cfg.Root, &disk); err == nil {
 		block := uint64(disk.Bsize) //nolint:gosec // A block size is positive.
@@ -80,8 +84,11 @@ type cpuMeter struct {
 const minCPUWindow = 100 * time.Millisecond
 
 // percent returns 100 if all CPUs were busy. The first call covers the time since boot.
-func (m *cpuMeter) percent(now time.Time) float64 {
+func (m *cpuMeter) percent(now time.Time, cgroup cgroupfs.Dir) float64 {
 	busy, uptime := cpuBusy()
+	if cgroup != "" {
+		busy = cgroup.CPUTime()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	window, used := uptime, busy

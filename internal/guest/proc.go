@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/guest/cgroupfs"
 	"github.com/cloister-dev/cloister/internal/guest/oom"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
@@ -50,6 +51,9 @@ type proc struct {
 	memory    string // the OOM message, if any; set with status
 	endedAt   time.Time
 	startedAt time.Duration // the start time, see uptime
+	// cgroup is set in a container, and oomKills is its count when the process started.
+	cgroup   cgroupfs.Dir
+	oomKills uint64
 }
 
 // outputKind identifies an output stream.
@@ -110,6 +114,9 @@ func statusText(status syscall.WaitStatus) string {
 // collected is called by the reaper with the exit status.
 func (p *proc) collected(status syscall.WaitStatus) {
 	p.status, p.memory = status, oom.Explain(p.pid, status, p.startedAt)
+	if oom.Killed(status) && p.cgroup.OOMKills() > p.oomKills {
+		p.memory = "out of memory: a process was killed"
+	}
 	close(p.exited)
 	p.limitOutputWait()
 }

@@ -5,14 +5,19 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"strconv"
 	"sync"
 	"syscall"
+
+	"github.com/cloister-dev/cloister/internal/guest/cgroupfs"
 )
 
 // reaper starts and reaps child processes. It must be the only caller of wait, because another could steal an exit status. Do not use
 // os/exec in a process whose reaper also reaps orphans.
 type reaper struct {
 	orphans bool
+	// cgroup is set in a container.
+	cgroup cgroupfs.Dir
 
 	// mu is held while forking, so that a child is registered before it can be reaped.
 	mu       sync.Mutex
@@ -32,6 +37,9 @@ func (r *reaper) start(path string, argv []string, attr *syscall.ProcAttr, exite
 		return 0, err
 	}
 	r.children[pid] = exited
+	if r.cgroup != "" { // the host's OOM killer must choose a command, and not the agent
+		_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("500"), 0) // it may have exited
+	}
 	return pid, nil
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/cloister-dev/cloister/internal/guest/cgroupfs"
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
@@ -87,6 +88,9 @@ func New(cfg Config) *Server {
 	s.settings = newSettingsStore(cfg.DefaultUser, cfg.Identity)
 	s.users = &users{root: cfg.Root}
 	s.reaper = newReaper(cfg.Init)
+	if cfg.Init {
+		s.reaper.cgroup = cgroupfs.Find(cfg.Env)
+	}
 	s.procs = newProcesses(s.reaper, s.log)
 	s.watchers = &watchers{byID: map[string]*pollWatcher{}}
 	s.handler = s.routes()

@@ -95,6 +95,7 @@ func findProgram(name, dir string, env []string) (string, error) {
 // spawn starts c in a new session and process group, so that a kill reaches its children.
 func spawn(r *reaper, c *command) (*proc, error) {
 	p := &proc{config: c.config, tag: c.tag, exited: make(chan struct{}), done: make(chan struct{}), startedAt: oom.Uptime()}
+	p.cgroup, p.oomKills = r.cgroup, r.cgroup.OOMKills()
 	var theirs []*os.File
 	var err error
 	if c.size != nil {

@@ -29,8 +29,7 @@ func Uptime() time.Duration {
 // Explain returns a message for users if the kernel log shows that a process was OOM-killed, or that it was a shell whose command was.
 // Otherwise it returns "".
 func Explain(pid int, status syscall.WaitStatus, begun time.Duration) string {
-	shell := status.Exited() && status.ExitStatus() == KilledExit
-	if !shell && (!status.Signaled() || status.Signal() != syscall.SIGKILL) {
+	if !Killed(status) {
 		return ""
 	}
 	log := make([]byte, klogBytes)
@@ -38,7 +37,12 @@ func Explain(pid int, status syscall.WaitStatus, begun time.Duration) string {
 	if err != nil {
 		return ""
 	}
-	return findKilled(log[:n], pid, shell, begun)
+	return findKilled(log[:n], pid, status.Exited(), begun)
+}
+
+// Killed reports whether a process was killed by SIGKILL, or was a shell whose command was.
+func Killed(status syscall.WaitStatus) bool {
+	return status.Exited() && status.ExitStatus() == KilledExit || status.Signaled() && status.Signal() == syscall.SIGKILL
 }
 
 // findKilled searches the kernel log for the OOM kill of pid. With anyone, it accepts any process that was killed after since.
