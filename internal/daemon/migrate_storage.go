@@ -87,7 +87,7 @@ func (d *daemon) releaseNodeDir(ctx context.Context, id types.NodeID) error {
 		return err
 	}
 	defer parts.network.Close()
-	if err := parts.engine.Purge(ctx); err != nil {
+	if err := d.purgeEngines(ctx, parts); err != nil {
 		return fmt.Errorf("stop warm sandboxes: %w", err)
 	}
 	if err := parts.network.Purge(ctx); err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/engine/container"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
 	"github.com/cloister-dev/cloister/internal/engine/mux"
@@ -56,6 +57,8 @@ type nodeRole struct {
 	host    *hostWatch
 	// otherEngines are the sandbox engines in addition to engine.
 	otherEngines map[types.Engine]engine.Engine
+	// containers is nil unless container-projects is set.
+	containers *container.Engine
 	// sentries are the binaries that engine runs sandboxes in.
 	sentries *sentry.Store
 	// localAPI serves the node's local API, and history stores its events. Both are nil if the server is in the same process.
@@ -109,6 +112,9 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	}
 	deps.VMs = parts.vms
 	if err := d.addQEMUEngine(ctx, parts, &cfg, &deps); err != nil {
+		return err
+	}
+	if err := d.addContainerEngine(ctx, parts, &cfg, &deps); err != nil {
 		return err
 	}
 	if parts.agent, err = agent.New(cfg, deps); err != nil {
@@ -342,6 +348,9 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	loops.Go(func() error { return n.agent.Run(ctx) })
 	loops.Go(func() error { n.host.run(ctx); return nil })
 	loops.Go(func() error { n.followResolvers(ctx); return nil })
+	if n.containers != nil {
+		loops.Go(func() error { n.containers.Balance(ctx); return nil })
+	}
 	return nil
 }
 

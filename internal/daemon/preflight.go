@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/engine/container"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
@@ -35,6 +36,12 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 		Secrets:  append([]string{filepath.Join(cfg.DataDir, "admin.key")}, cfg.SecretFiles()...),
 	}
 	s.Clustered, s.NoConnectionLimit = clustered(cfg), cfg.SandboxConnections == 0
+	if len(cfg.ContainerProjects) > 0 {
+		s.Containers = func(ctx context.Context) (string, error) {
+			runc, err := container.Check(ctx)
+			return runc.Version, err
+		}
+	}
 	if cfg.TLSCert != "" {
 		s.Certificate = func() (time.Time, error) {
 			cert, err := proxy.LoadCertificate(cfg.TLSCert, cfg.TLSKey, nil)

@@ -102,7 +102,7 @@ func (d *daemon) purgeNode(ctx context.Context, id types.NodeID) error {
 		return err
 	}
 	defer parts.network.Close()
-	if err := parts.engine.Purge(ctx); err != nil {
+	if err := d.purgeEngines(ctx, parts); err != nil {
 		return fmt.Errorf("kill sandboxes: %w", err)
 	}
 	volumes := volume.Config{Node: id, Dir: d.path("node", "volumes"), Dirs: d.cfg.StorageDirs, Plugins: d.cfg.StoragePlugins, Log: d.log}

@@ -86,6 +86,8 @@ type Settings struct {
 	Resolvers func() []netip.Addr
 	// StorageClients returns the state of the network storage clients. If it is nil, the check is skipped.
 	StorageClients func() []StorageClient
+	// Containers checks what the container engine needs, and returns the version of runc. If it is nil, the check is skipped.
+	Containers func(context.Context) (string, error)
 	// Certificate loads the configured certificate and returns its expiry time. If it is nil, the check is skipped.
 	Certificate func() (time.Time, error)
 }
@@ -104,7 +106,7 @@ func Run(ctx context.Context, s Settings) []Finding {
 		s.Sandboxes = plannedSandboxes(gatherMemory())
 	}
 	checks := []func(context.Context, Settings) []Finding{
-		checkKernel, checkEnvironment, checkPrivileges, checkNamespaces, checkEngine, checkCgroups,
+		checkKernel, checkEnvironment, checkPrivileges, checkNamespaces, checkEngine, checkCgroups, checkContainers,
 		checkMemory, checkDirectories, checkDisk, checkStorage, checkLimits,
 		checkNftables, checkForwarding, checkFirewalls, checkSavedRules, checkRange, checkResolvers, checkNames, checkListeners, checkCertificate, checkSecrets,
 		checkUsers, checkClock, checkTools, checkClients, checkDevices,
