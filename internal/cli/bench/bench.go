@@ -43,7 +43,7 @@ func Tiers() []Tier {
 		{"large", "pause and resume the same with 1 GiB", (*bench).large},
 		{"disk", "pause, resume and fork with 1 GiB written to the disk", (*bench).disk},
 		{"turns", "pause, snapshot and fork a project with many files, in turn with an empty sandbox", (*bench).turns},
-		{"work", "run git, tar, compilers and Python in a sandbox, in turn with the host", (*bench).work},
+		{"work", "run git, tar, compilers and Python on each engine, in turn with the host", (*bench).work},
 		{"idle", "memory and CPU time of idle sandboxes and the daemon (on its host only)", (*bench).idle},
 	}
 }

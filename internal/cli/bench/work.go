@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
@@ -35,27 +36,69 @@ func parseSteps(output string) stepTimes {
 	return times
 }
 
-// work runs the script in a sandbox and, on the daemon's host, with the host's own tools.
+// work runs the script in a sandbox of each engine and, on the daemon's host, with the host's own tools.
 func (b *bench) work(ctx context.Context) (Result, error) {
-	g, err := b.createSized(ctx, client.Resources{MemoryBytes: 1 << 30})
+	guests, skipped, err := b.createOnEachEngine(ctx)
+	for _, g := range guests {
+		defer b.kill(ctx, g.Sandbox)
+	}
 	if err != nil {
 		return Result{}, err
 	}
-	defer b.kill(ctx, g.Sandbox)
-	inside, host := make([]stepTimes, b.rounds()), make([]stepTimes, b.rounds())
-	for i := range inside {
-		var out strings.Builder
-		start := &process.StartRequest{Process: &process.ProcessConfig{Cmd: "/bin/bash", Args: []string{"-c", workScript}}, Stdin: new(false)}
-		if err := g.Run(ctx, start, nil, &out, io.Discard); err != nil {
-			return Result{}, err
+	inside, host := make([][]stepTimes, len(guests)), make([]stepTimes, b.rounds())
+	for round := range host {
+		for i, g := range guests {
+			var out strings.Builder
+			start := &process.StartRequest{Process: &process.ProcessConfig{Cmd: "/bin/bash", Args: []string{"-c", workScript}}, Stdin: new(false)}
+			if err := g.Run(ctx, start, nil, &out, io.Discard); err != nil {
+				return Result{}, err
+			}
+			inside[i] = append(inside[i], parseSteps(out.String()))
 		}
-		if inside[i] = parseSteps(out.String()); b.Conn.Local {
-			if host[i], err = workOnHost(ctx); err != nil {
+		if b.Conn.Local {
+			if host[round], err = workOnHost(ctx); err != nil {
 				return Result{}, fmt.Errorf("run the workload on this host: %w", err)
 			}
 		}
 	}
-	return Result{Series: compareSteps(inside, host)}, nil
+	result := Result{Series: compareSteps(inside[0], host), Errors: skipped}
+	for i, g := range guests[1:] {
+		for _, s := range compareSteps(inside[i+1], host) {
+			s.Name = types.Engine(g.Sandbox.Engine).String() + ": " + s.Name
+			result.Series = append(result.Series, s)
+		}
+	}
+	return result, nil
+}
+
+// createOnEachEngine creates a sandbox with the default engine, and then one with each other engine of its node that is not emulated. The
+// caller kills them, also after an error.
+func (b *bench) createOnEachEngine(ctx context.Context) (guests []*clientconn.Guest, skipped []string, err error) {
+	first, err := b.createSized(ctx, client.Resources{MemoryBytes: 1 << 30})
+	if err != nil {
+		return nil, nil, err
+	}
+	guests = append(guests, first)
+	node, err := b.Conn.API.GetNode(ctx, first.Sandbox.NodeID)
+	if err != nil {
+		return guests, []string{"other engines skipped: " + err.Error()}, ctx.Err()
+	}
+	for _, e := range []types.Engine{types.EngineGVisor, types.EngineContainer, types.EngineQEMU} {
+		switch {
+		case string(e) == first.Sandbox.Engine, e.NodeCapability() != "" && !slices.Contains(node.Engines, e.NodeCapability()):
+			continue
+		case e.UsesVM() && node.Labels[types.LabelAccel] != "kvm":
+			_, _ = fmt.Fprintf(b.Progress, "the engine %s is omitted, because its VMs are emulated\n", e)
+			continue
+		}
+		g, err := b.createAndConnect(ctx, client.CreateSandboxRequest{Resources: first.Sandbox.Resources, Metadata: map[string]string{types.KeyEngine: e.String()}})
+		if err != nil {
+			skipped = append(skipped, fmt.Sprintf("engine %s skipped: %v", e, err))
+			continue
+		}
+		guests = append(guests, g)
+	}
+	return guests, skipped, ctx.Err()
 }
 
 func workOnHost(ctx context.Context) (stepTimes, error) {
