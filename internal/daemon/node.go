@@ -308,7 +308,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 	}
 	return agent.Config{
 		Name: d.cfg.NodeName, Version: d.version, Architecture: runtime.GOARCH, Kernel: kernel(),
-		Capacity: capacity, ScratchDir: d.path("node", "scratch"), ProxyEnv: d.cfg.SandboxProxyEnv(),
+		Capacity: capacity, ScratchDir: d.path("node", "scratch"), ProxyEnv: d.cfg.SandboxProxyEnv(), Projects: types.ParseDedication(d.cfg.ContainerProjects),
 		FilesDir: d.path("node", "files"), VolumesDir: d.path("node", "volumes"), StorageDirs: d.cfg.StorageDirs, StoragePlugins: d.cfg.StoragePlugins,
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
@@ -339,6 +339,12 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	}
 	if err := n.vms.Recover(ctx); err != nil { // before unused networks are deleted
 		return fmt.Errorf("recover VMs: %w", err)
+	}
+	machines, _ := n.vms.List()
+	for i := range machines {
+		if err := n.agent.CheckStored("VM "+machines[i].VM.Name, machines[i].VM.Project); err != nil {
+			return err
+		}
 	}
 	if err := n.agent.Recover(ctx); err != nil {
 		return fmt.Errorf("recover node: %w", err)

@@ -73,7 +73,7 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 
 // buildHandlers builds the node's RPC and artifact handlers.
 func (n *nodeRole) buildHandlers() {
-	svc := service.New(n.vms, n.agent.Load)
+	svc := service.New(n.vms, n.agent.Load, n.agent)
 	n.vmService = svc
 	commands, artifacts := http.NewServeMux(), http.NewServeMux()
 	commands.Handle(agentv1connect.NewAgentServiceHandler(n.agent))

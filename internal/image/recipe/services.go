@@ -3,6 +3,10 @@ package recipe
 // ServicesVariable is the template variable that selects whether its builds start services.
 const ServicesVariable = "CLOISTER_SERVICES"
 
+// StartOnBootVariable is the variable of a template or a create request that, if it is "on", makes every engine run the start command when
+// the sandbox boots from its files.
+const StartOnBootVariable = "CLOISTER_START_ON_BOOT"
+
 // The values of ServicesVariable. ServicesAuto starts services unless the template has a start command.
 const (
 	ServicesAuto = "auto"

@@ -17,7 +17,7 @@ func (ps *pools) newRecord(k poolKey, from *checkpoint.Manifest) journal.Record 
 	r := journal.Record{
 		Sandbox: types.Sandbox{
 			ID: types.NewSandboxID(ps.node), NodeID: ps.node, State: types.StateCreating, Generation: 1, Resources: k.Size,
-			StartedAt: now(), GuestVersion: ps.cfg.GuestVersion, ImageDigest: k.Digest,
+			StartedAt: now(), GuestVersion: ps.cfg.GuestVersion, ImageDigest: k.Digest, Engine: k.Engine, Project: k.Owner,
 		},
 		Source: k.Checkpoint, Ancestors: from.AncestorsOfClone(),
 	}

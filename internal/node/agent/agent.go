@@ -39,14 +39,15 @@ type Agent struct {
 	egressFilter egressFilter
 	servers      []*reporter // the first is the primary
 
-	pressure          warmpool.Gauge
-	used              *meter
-	acked             atomic.Int64              // the last change that the server has acknowledged
-	withdrawals       atomic.Int64              // counts the damaged checkpoints that the node has stopped listing
-	stopping          atomic.Bool               // this process is shutting down
-	cordoned          atomic.Bool               // the server schedules no new sandboxes on the node
-	serverExpiryUntil atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
-	wakes             atomic.Pointer[[]string]  // paused sandboxes whose resume the next report requests
+	pressure             warmpool.Gauge
+	used                 *meter
+	acked                atomic.Int64              // the last change that the server has acknowledged
+	withdrawals          atomic.Int64              // counts the damaged checkpoints that the node has stopped listing
+	stopping             atomic.Bool               // this process is shutting down
+	cordoned             atomic.Bool               // the server schedules no new sandboxes on the node
+	serverHonorsProjects atomic.Bool               // the server sends only the data of cfg.Projects
+	serverExpiryUntil    atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
+	wakes                atomic.Pointer[[]string]  // paused sandboxes whose resume the next report requests
 }
 
 // New returns an Agent. It starts no goroutines.
@@ -99,6 +100,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.artifacts.transfers = transfer.New(transfer.Config{
 		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, Bucket: d.Bucket, Holds: &a.artifacts.held, Incremental: a.guests.incremental.Load,
 		Needed: a.artifacts.recordImage, Retains: a.retainsImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
+		Admit: rg.checkCheckpoint,
 	})
 	parker, _ := d.Engine.(engine.Prestarter) // not every engine can prestart processes
 	a.guests.sentryPool.Parker, a.guests.sentryPool.Max, a.guests.sentryPool.Timeout, a.guests.sentryPool.Log = parker, cfg.MaxPrestarted, cfg.GuestTimeout, rg.log

@@ -77,15 +77,11 @@ func (h buildHost) Open(ctx context.Context, o builder.SandboxSpec) (builder.San
 	rec.TemplateID, rec.Guest, rec.Engine = o.Template, o.Guest, o.Engine
 	rec.AllowInternet, rec.Egress = o.Egress == nil, o.Egress
 	in.set(&rec) // the journal needs none of them
-	if err := h.creator.startForBuild(ctx, in); err != nil {
+	if err := h.guests.startAndInit(ctx, in, false); err != nil {
 		h.guests.abandon(context.Background(), in)
 		return nil, err
 	}
 	return &buildSandbox{a: h.Agent, in: in}, nil
-}
-
-func (cr *creator) startForBuild(ctx context.Context, in *instance) error {
-	return cr.guests.start(ctx, in, false, func(ctx context.Context, g *guestConn) error { return cr.guests.initGuest(ctx, in, g) })
 }
 
 // admitOrWait admits the sandbox, and waits up to capacityTimeout if the node is full.

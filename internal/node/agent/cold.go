@@ -17,7 +17,7 @@ import (
 // canExtract reports whether the engine can extract a sandbox's files from its memory checkpoint.
 func (gs *guests) canExtract(r *journal.Record) bool {
 	_, ok := gs.engine.(engine.Extractor)
-	return ok && r.Engine == ""
+	return ok && r.Engine.UsesSentry()
 }
 
 // bootCold calls resume with a files-only copy of the sandbox's pause checkpoint. After an error the sandbox still has its memory
@@ -91,7 +91,7 @@ func (gs *guests) suggestCold(r *journal.Record, err error) error {
 // releaseLocks frees the volume locks of a paused sandbox that will not resume from its checkpoint.
 func (gs *guests) releaseLocks(ctx context.Context, r *journal.Record) {
 	holder, ok := gs.engine.(engine.LockHolder)
-	if !ok || len(r.Volumes) == 0 {
+	if !ok || len(r.Volumes) == 0 || !r.Engine.SavesMemory() {
 		return
 	}
 	from, err := gs.saves.Hold(r.Checkpoint)

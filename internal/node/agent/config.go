@@ -31,6 +31,8 @@ type Config struct {
 	Engines []engine.Caps
 	// MissingEngines has the reason for each additional engine that the node lacks.
 	MissingEngines map[string]string
+	// Projects are the only projects that the node serves. The container engine needs at least one.
+	Projects types.Dedication
 	// Address returns the HOST:PORT at which other members can currently reach the node, or "" if they cannot dial it. It may be nil.
 	Address func() string
 	// CPUFeatures and Machine are the host's CPU flags and its resources before overcommit and reserve. Default: read from the kernel.

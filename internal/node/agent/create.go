@@ -22,6 +22,9 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	startedAt := time.Now()
 	a.syncClock(ctx)
 	o, err := fromWireCreate(req)
+	if err == nil {
+		err = a.checkSandbox(o.project, o.engine)
+	}
 	if err != nil {
 		a.metrics.created("", err, startedAt)
 		return nil, wire.ToConnectError(err)
@@ -136,7 +139,7 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 	if err := errors.Join(cr.checkNotEvacuating(), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
 	}
-	usesWarm := o.engine == "" && (len(o.volumes) == 0 || cr.guests.mountsLater()) && !o.from.MustCopyFor(o.project) && !o.startsServices()
+	usesWarm := cr.canUseWarm(o)
 	if usesWarm {
 		cr.pools.demand(o)
 	}
@@ -189,6 +192,11 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	if err := side.Wait(); err != nil {
 		return err
 	}
+	if o.pool.Settings == "" {
+		if err := cr.guests.runStartup(ctx, in); err != nil {
+			return err
+		}
+	}
 	return cr.started(ctx, in, o, "claimed from the warm pool")
 }
 
@@ -212,12 +220,10 @@ func (cr *creator) coldStart(ctx context.Context, o *createSpec) (*instance, err
 //
 // Preconditions: the caller holds in.op.
 func (cr *creator) start(ctx context.Context, in *instance, o *createSpec) error {
-	return cr.guests.start(ctx, in, false, func(ctx context.Context, g *guestConn) error {
-		if err := cr.guests.initGuest(ctx, in, g); err != nil {
-			return err
-		}
-		return cr.started(ctx, in, o, "started")
-	})
+	if err := cr.guests.startAndInit(ctx, in, false); err != nil {
+		return err
+	}
+	return cr.started(ctx, in, o, "started")
 }
 
 // started publishes the sandbox. From here on, its loss is always reported.

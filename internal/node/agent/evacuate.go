@@ -256,7 +256,7 @@ func (ev *evacuator) saveOne(ctx context.Context, in *instance, reason string) (
 // Preconditions: the caller holds in.op.
 func (ev *evacuator) interrupt(ctx context.Context, in *instance, reason string) {
 	defer context.AfterFunc(ctx, func() { in.interrupt(errdefs.Unavailablef("no time was left: %v", context.Cause(ctx))) })()
-	for _, kind := range []types.CheckpointKind{types.CheckpointMemory, types.CheckpointFiles} {
+	for _, kind := range slices.Compact([]types.CheckpointKind{in.record().Engine.BestCheckpoint(), types.CheckpointFiles}) {
 		r := in.record()
 		if r.State != types.StateRunning || !in.alive() || ctx.Err() != nil {
 			return

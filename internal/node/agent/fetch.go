@@ -32,6 +32,9 @@ func peersOf(list []*agentv1.Peer) (peers []transfer.Peer) {
 
 // Fetch downloads an image or a checkpoint from a peer or the bucket.
 func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.FetchResponse, error) {
+	if err := a.CheckServer(); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
 	from := sourcesOf(req)
 	var resp *agentv1.FetchResponse
 	var err error
@@ -75,7 +78,7 @@ func (a *Agent) fetchCheckpoint(ctx context.Context, req *agentv1.FetchRequest, 
 		return nil, err
 	}
 	if !m.Pause {
-		a.warmFor(req, poolKey{Digest: m.ImageDigest, Size: m.Resources, Checkpoint: m.ID}, m)
+		a.warmFor(req, withEngine(poolKey{Digest: m.ImageDigest, Size: m.Resources, Checkpoint: m.ID}, m.Engine, types.ParseProject(m.Project)), m)
 	}
 	resp := &agentv1.FetchResponse{MovedBytes: moved, Checkpoint: toWireCheckpoint(&m)}
 	if m.Replica {

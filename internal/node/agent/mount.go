@@ -94,6 +94,9 @@ func (gs *guests) adoptVolumes(ctx context.Context, in *instance) {
 		paths[i] = v.Path
 	}
 	user, lookupErr := e.PrepareHome(ctx, in.id, cmp.Or(r.Guest.User, "user"), paths)
+	if errors.Is(lookupErr, errdefs.ErrUnsupported) && !r.Engine.UsesSentry() { // its engine is no Chowner
+		return
+	}
 	errs := []error{lookupErr}
 	for _, v := range r.Volumes {
 		if lookupErr != nil || v.ReadOnly {

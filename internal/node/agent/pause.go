@@ -57,7 +57,7 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 		}
 		err = a.saver.autoPause(ctx, in)
 	} else {
-		err = a.saver.pause(ctx, in, wire.CheckpointKind(req.GetKind()), "")
+		err = a.saver.pause(ctx, in, wire.CheckpointKind(req.GetKind()), req.GetReason())
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)
@@ -67,7 +67,7 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 }
 
 // pause pauses a running sandbox. The caller cannot cancel it. After an error the sandbox is running, or will be once the reconcile loop
-// has thawed it. The reason is empty for a pause that a user requested.
+// has thawed it. The reason is empty for a pause that a user requested. Any other pause saves files if the engine cannot save memory.
 //
 // The guest is authoritative until the journal records the pause: on failure, the checkpoint is deleted and then the guest is thawed.
 // Afterwards the checkpoint is authoritative, and the guest is stopped.
@@ -78,6 +78,9 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 	defer func() { sv.metrics.saved("pause", err, startedAt) }()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
+	if e := in.record().Engine; !e.SavesMemory() && reason != "" {
+		kind, reason = types.CheckpointFiles, e.FilesOnly(reason)
+	}
 	if err := sv.putPausing(ctx, in, reason); err != nil {
 		return err
 	}

@@ -155,7 +155,7 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	defer cancel()
 	in.saving.Store(true)
 	defer in.saving.Store(false)
-	m, err := sv.saveCheckpoint(limited, in, id, engine.SaveSpec{Kind: engine.SaveMemory})
+	m, err := sv.saveCheckpoint(limited, in, id, engine.SaveSpec{Kind: engine.SaveKind(in.record().Engine.BestCheckpoint())})
 	if err != nil && saving.Err() != nil {
 		return errors.Join(errInterrupted, err)
 	}
@@ -166,6 +166,9 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	r.RecoveryPoint, r.NeedsPoint = types.RecoveryPoint{Checkpoint: id, At: at, Kind: m.Kind, Bytes: m.Bytes}, false
 	r.Generation++
 	change := journal.Change{Type: "checkpointed", Time: now(), Sandbox: r.Sandbox, Message: "a recovery point was saved"}
+	if m.Kind == types.CheckpointFiles {
+		change.Message += ", with files only"
+	}
 	if err := sv.put(context.WithoutCancel(ctx), in, r, change); err != nil {
 		return errors.Join(err, sv.saves.Remove(id))
 	}

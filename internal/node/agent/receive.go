@@ -17,7 +17,13 @@ import (
 
 // Receive admits a sandbox from another node and fetches its state. After an error, nothing of the sandbox remains on this node.
 func (a *Agent) Receive(ctx context.Context, req *agentv1.ReceiveRequest) (*agentv1.ReceiveResponse, error) {
+	if err := a.CheckServer(); err != nil && req.GetParcel() == nil {
+		return nil, wire.ToConnectError(err)
+	}
 	r, err := a.mover.receivedRecord(ctx, req)
+	if err == nil {
+		err = a.checkSandbox(r.Project, r.Engine)
+	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}

@@ -38,6 +38,9 @@ func (a *Agent) Recover(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("recover sandboxes: %w", err)
 	}
+	if err := a.checkDedication(ctx, recs); err != nil {
+		return err
+	}
 	guests, err := a.guests.engine.List(ctx)
 	if err != nil {
 		return fmt.Errorf("recover sandboxes: list guests: %w", err)
@@ -86,7 +89,7 @@ func (a *Agent) loadRecord(r *journal.Record) *instance {
 		a.indexKey(in)
 	}
 	restrictedCopy := r.Source != "" && !r.Warm && !r.AllowInternet // see creator.create
-	if a.cfg.WarmMax > 0 && r.BuildID == "" && r.Engine == "" && !restrictedCopy && a.pools.startable(keyOf(r)) {
+	if a.cfg.WarmMax > 0 && r.BuildID == "" && !restrictedCopy && a.pools.startable(keyOf(r)) {
 		a.pools.Restore(keyOf(r), r.TemplateID, r.StartedAt, r.Warm)
 	}
 	return in

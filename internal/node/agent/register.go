@@ -23,6 +23,7 @@ func (c *Config) address() string {
 func (a *reporter) register(ctx context.Context) (*registration, error) {
 	if a.primary {
 		a.artifacts.setEpoch(0)
+		a.serverHonorsProjects.Store(false) // another server may respond
 	}
 	ims, err := a.journal.Images(ctx)
 	if err != nil {
@@ -31,8 +32,8 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	caps, c, withdrawals := a.guests.engine.Caps(), &a.cfg, a.withdrawals.Load()
 	req := &nodev1.RegisterRequest{
 		NodeId: string(a.node), Name: c.Name, Version: c.Version, Architecture: c.Architecture, Kernel: c.Kernel,
-		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), types.CapabilityEgress, types.CapabilityStages, types.CapabilityRecovery)}},
-		Capacity: wire.ResourcesToWire(a.journal.Totals().Capacity), Labels: c.Labels, MissingEngines: c.MissingEngines,
+		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), types.CapabilityEgress, types.CapabilityStages, types.CapabilityRecovery, types.CapabilityStartup)}},
+		Capacity: wire.ResourcesToWire(a.journal.Totals().Capacity), Labels: c.Labels, MissingEngines: c.MissingEngines, Projects: c.Projects.Names(),
 		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(c.Machine), Rights: types.SecurityLevel,
 	}
 	for _, e := range c.Engines {
@@ -63,6 +64,7 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	}
 	if a.primary {
 		a.guests.egressCA.Store(resp.GetEgressCa())
+		a.serverHonorsProjects.Store(resp.GetHonorsProjects())
 		a.artifacts.setEpoch(resp.GetEpoch())
 	}
 	if a.primary && a.guests.sentries != nil {

@@ -196,7 +196,7 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 // Preconditions: the caller holds in.op, and there is no guest.
 func (sv *saver) restore(ctx context.Context, in *instance) error {
 	in.nextIncarnation()
-	return sv.guests.start(ctx, in, false, func(ctx context.Context, g *guestConn) error { return sv.guests.initGuest(ctx, in, g) })
+	return sv.guests.startAndInit(ctx, in, false)
 }
 
 // putRestored commits a restore. The guest becomes authoritative, and the checkpoint becomes its recovery point.

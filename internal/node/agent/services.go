@@ -12,7 +12,8 @@ import (
 
 // servicesOf returns the commands that start a sandbox's services. A sandbox whose processes were restored needs none.
 func (gs *guests) servicesOf(ctx context.Context, r *journal.Record) (commands []string, err error) {
-	if r.BuildID != "" || !recipe.HasServices(r.Guest.Env) || !gs.hasBooted(r) {
+	claimed := r.State == types.StateCreating && r.Ready // they were started in the warm pool
+	if r.BuildID != "" || claimed || !recipe.HasServices(r.Guest.Env) || !gs.hasBooted(r) {
 		return nil, nil
 	}
 	err = gs.images.Inspect(ctx, r.ImageDigest, func(t *tree.Tree) error {
@@ -36,9 +37,4 @@ func (gs *guests) hasBooted(r *journal.Record) bool {
 	}
 	from, err := gs.sourceOf(keyOf(r))
 	return err == nil && from.Kind != types.CheckpointMemory
-}
-
-// startsServices reports whether a create has to start services, which takes longer than the claim of a warm sandbox may.
-func (o *createSpec) startsServices() bool {
-	return o.from.Kind != types.CheckpointMemory && recipe.HasServices(o.guest.Env)
 }

@@ -71,7 +71,14 @@ func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
 		autoResume: r.GetAutoResume(), idleTimeout: r.GetIdleTimeout(), ports: wire.PortsFromWire(r.GetPorts()), ownToken: r.GetOwnToken(),
 		project: types.ParseProject(r.GetProject()), volumes: wire.MountsFromWire(r.GetVolumes()), engine: types.Engine(r.GetEngine()),
 	}
+	template := o.guest
 	o.guest.Env = mergeEnv(o.guest.Env, r.GetEnv())
+	if o.pool = withEngine(o.pool, o.engine, o.project); o.prestartsProcesses(&template) {
+		o.pool.Settings = encodeSettings(template)
+	}
+	if !o.engine.SavesMemory() { // also for a resume that enables auto-pause
+		o.autoPauseKind = types.CheckpointFiles
+	}
 	o.egress = wire.EgressFromWire(r.GetEgress())
 	o.internet = o.internet && o.egress == nil
 	if err := o.egress.Check(); err != nil {

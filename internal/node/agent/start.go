@@ -92,6 +92,9 @@ func (gs *guests) boot(ctx context.Context, in *instance) (*guestConn, error) {
 		return nil, err
 	}
 	defer from.Release()
+	if saved := from.Manifest.Engine; from.Dir != "" && saved.SharesKernel() != r.Engine.SharesKernel() { // the host's kernel would parse that disk
+		return nil, errdefs.Unsupportedf("checkpoint %s was saved by the engine %s, and the engine %s cannot start from it", from.Manifest.ID, saved, r.Engine)
+	}
 	copied := !r.Warm && from.Manifest.MustCopyFor(r.Project) // only the checkpoint's own project claims such warm sandboxes
 	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir, CopyMemory: copied}); err != nil {
 		return nil, err
@@ -107,7 +110,7 @@ func (gs *guests) boot(ctx context.Context, in *instance) (*guestConn, error) {
 func (gs *guests) saveBootSnapshot(ctx context.Context, in *instance) {
 	r := in.record()
 	e, ok := gs.engine.(engine.BootSnapshotter)
-	if !ok || r.Engine == "" || r.BuildID != "" {
+	if !ok || !r.Engine.UsesVM() || r.BuildID != "" {
 		return
 	}
 	if err := e.SaveBootSnapshot(ctx, in.id); err != nil {
@@ -145,14 +148,16 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	}
 	spec.ID, spec.RootFS, spec.ScratchDir, spec.NetNS, spec.Hostname = in.id, path, gs.cfg.ScratchDir, att.NetNS, string(in.id)
 	spec.Args, spec.Env = gs.cfg.GuestArgs, []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
-	if r.Engine == "" {
+	if r.Engine.UsesSentry() {
 		spec.Env = append(spec.Env, mallocTunables)
 	}
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	if spec.Mounts, err = gs.mountsOf(ctx, r.Volumes); err != nil {
 		return err
 	}
-	gs.sentryPool.Launched(r.Resources.MilliCPU, !r.Warm)
+	if r.Engine.UsesSentry() {
+		gs.sentryPool.Launched(r.Resources.MilliCPU, !r.Warm)
+	}
 	if err = gs.engine.Start(ctx, spec); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause // explains who canceled it and why
@@ -284,6 +289,10 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 			return err
 		}
 	}
+	e, err := gs.salvage(ctx, in, e)
+	if err != nil {
+		return err
+	}
 	if err := gs.free(ctx, in); err != nil {
 		return err
 	}
@@ -319,7 +328,7 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 // Preconditions: the caller holds in.op.
 func (gs *guests) putStopping(ctx context.Context, in *instance, r journal.Record) error {
 	err := gs.put(ctx, in, r)
-	if err == nil || !errors.Is(err, errdefs.ErrUnavailable) {
+	if err == nil || !errors.Is(err, errdefs.ErrUnavailable) || mayHaveFiles(&r, r.Ending) {
 		return err
 	}
 	if ferr := gs.free(ctx, in); ferr != nil {
@@ -354,7 +363,8 @@ func (gs *guests) halt(ctx context.Context, in *instance) error {
 	return nil
 }
 
-// markLost stops a sandbox whose guest is gone. It returns to its recovery point if it does so automatically, and is otherwise lost.
+// markLost stops a sandbox whose guest is gone. It returns to the files that its engine has retained, or to its recovery point if it does
+// so automatically. Otherwise it is lost.
 func (gs *guests) markLost(ctx context.Context, in *instance, reason string) error {
 	gs.log.WarnContext(ctx, "sandbox lost", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
 	r := in.record()

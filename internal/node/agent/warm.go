@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -16,7 +18,35 @@ type poolKey = warmpool.Kind
 
 // keyOf returns the pool key of a sandbox.
 func keyOf(r *journal.Record) poolKey {
-	return poolKey{Digest: r.ImageDigest, Size: r.Resources, Checkpoint: r.Source}
+	k := withEngine(poolKey{Digest: r.ImageDigest, Size: r.Resources, Checkpoint: r.Source}, r.Engine, r.Project)
+	if r.Warm && (r.Guest.Env != nil || r.Guest.Startup != nil) {
+		k.Settings = encodeSettings(r.Guest)
+	}
+	return k
+}
+
+// withEngine returns the key for a project's sandboxes on an engine. Only gVisor's guests can pass from one owner to another.
+func withEngine(k poolKey, e types.Engine, owner types.Project) poolKey {
+	if k.Engine = e; !e.UsesSentry() {
+		k.Owner = owner
+	}
+	return k
+}
+
+func encodeSettings(g types.GuestSettings) string {
+	text, _ := json.Marshal(g) //nolint:errchkjson // it has only strings
+	return string(text)
+}
+
+// canUseWarm reports whether a warm sandbox of o.pool can serve a create.
+func (cr *creator) canUseWarm(o *createSpec) bool {
+	switch {
+	case len(o.volumes) > 0 && !cr.guests.mountsLater(), o.from.MustCopyFor(o.project):
+		return false
+	case o.address != "" && o.engine.UsesVM(): // its address is fixed at its start
+		return false
+	}
+	return o.pool.Settings != "" || !o.waitsForProcesses()
 }
 
 // pools creates warm sandboxes ahead of demand, and evicts them when capacity runs out. Package warmpool tracks which are ready.
@@ -111,11 +141,21 @@ func (ps *pools) createWarm(ctx context.Context, k poolKey) (*instance, error) {
 	}
 	r := ps.newRecord(k, &from)
 	r.Warm = true
+	if k.Settings != "" {
+		if err := json.Unmarshal([]byte(k.Settings), &r.Guest); err != nil {
+			return nil, fmt.Errorf("decode the settings of a warm pool: %w", err)
+		}
+		r.TemplateID = ps.Template(k)
+	}
 	in, err := ps.admit(ctx, &r)
 	if err != nil {
 		return nil, err
 	}
-	if err := ps.warmUp(ctx, in); err != nil {
+	warmUp := ps.warmUp
+	if k.Settings != "" {
+		warmUp = ps.warmUpProcesses
+	}
+	if err := warmUp(ctx, in); err != nil {
 		ps.guests.abandon(ctx, in)
 		return nil, err
 	}
@@ -141,6 +181,14 @@ func (ps *pools) warmUp(ctx context.Context, in *instance) error {
 		in.keepGuest(g)
 		return ps.putReady(ctx, in)
 	})
+}
+
+// warmUpProcesses starts a warm sandbox with its template's services and start command. Like every warm sandbox, it has no network access.
+func (ps *pools) warmUpProcesses(ctx context.Context, in *instance) error {
+	if err := ps.guests.startAndInit(ctx, in, true); err != nil {
+		return err
+	}
+	return ps.putReady(ctx, in)
 }
 
 func (ps *pools) putReady(ctx context.Context, in *instance) error {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -52,6 +51,9 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 	}
 	r.bd.stage(stepFinalize, startFrom, 1)
 	out.engine = r.spec.engine
+	if !out.engine.SavesMemory() {
+		return out, r.tryStartup(ctx)
+	}
 	key := recipe.FinalKey(r.spec.cacheKey(im.Digest)+string(out.engine), r.guest, r.spec.size, recipe.Processes{
 		Start: r.spec.start, Ready: r.spec.ready, Guest: r.spec.startGuest,
 	})
@@ -74,6 +76,15 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 	return out, nil
 }
 
+// tryStartup runs the start and ready commands of a template that gets no checkpoint, so that a mistake fails the build and not each create.
+func (r *run) tryStartup(ctx context.Context) error {
+	r.bd.info(stepFinalize, fmt.Sprintf("the engine %s cannot save memory, so each sandbox starts the template's processes when it boots", r.spec.engine))
+	if !r.spec.hasCommands() {
+		return nil
+	}
+	return r.whenReady(ctx, func(context.Context) error { return nil })
+}
+
 // reuse links the checkpoint of an earlier identical build, unless caching is disabled.
 func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 	for _, s := range r.spec.steps {
@@ -89,10 +100,20 @@ func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 	return m, err == nil
 }
 
-// startAndSave runs the start command in a new sandbox of the final image, waits until it is ready, and saves the sandbox.
-func (r *run) startAndSave(ctx context.Context) (*agentv1.Checkpoint, error) {
+// startAndSave saves a sandbox of the final image once it is ready.
+func (r *run) startAndSave(ctx context.Context) (saved *agentv1.Checkpoint, err error) {
+	err = r.whenReady(ctx, func(ctx context.Context) (err error) {
+		r.agent.close() // open connections would not survive the checkpoint
+		saved, err = r.sandbox.SaveMemory(ctx, r.bd.id)
+		return err
+	})
+	return saved, err
+}
+
+// whenReady runs the start command in a new sandbox of the final image, and calls then once the sandbox is ready.
+func (r *run) whenReady(ctx context.Context, then func(context.Context) error) error {
 	if err := r.openSandbox(ctx, r.layers, r.spec.engine); err != nil {
-		return nil, err
+		return err
 	}
 	defer r.closeSandbox()
 	sctx, done := r.sandbox.Within(ctx)
@@ -102,13 +123,12 @@ func (r *run) startAndSave(ctx context.Context) (*agentv1.Checkpoint, error) {
 		err = r.startUp(sctx)
 	}
 	if err == nil {
-		r.agent.close() // open connections would not survive the checkpoint
-		var saved *agentv1.Checkpoint
-		if saved, err = r.sandbox.SaveMemory(sctx, r.bd.id); err == nil {
-			return saved, nil
-		}
+		err = then(sctx)
 	}
-	return nil, r.exitCause(ctx, err)
+	if err != nil {
+		return r.exitCause(ctx, err)
+	}
+	return nil
 }
 
 // startGuest returns the settings for the start and ready commands.
@@ -122,41 +142,11 @@ func (r *run) startUp(ctx context.Context) error {
 		}
 		return nil
 	}
-	// The command must not have a deadline. The guest agent would kill it at that time, in every sandbox of the template.
-	run, stop := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer stop(nil)
-	defer context.AfterFunc(ctx, func() { stop(context.Cause(ctx)) })()
-	wait, failed := context.WithCancelCause(ctx)
-	defer failed(nil)
-	if r.spec.start == "" {
-		return r.awaitReady(wait)
+	if r.spec.start != "" {
+		r.bd.info(stepFinalize, "running start command: "+wire.Clip(r.spec.start, 500))
 	}
-	started, ended := make(chan struct{}), make(chan struct{})
-	r.bd.info(stepFinalize, "running start command: "+wire.Clip(r.spec.start, 500))
-	go func() {
-		defer close(ended)
-		status, err := r.agent.run(run, command{text: r.spec.start, guest: r.startGuest(), started: sync.OnceFunc(func() { close(started) })}, func(level, line string) {
-			r.bd.output(level, stepFinalize, line)
-		})
-		switch {
-		case run.Err() != nil:
-		case err != nil:
-			failed(fmt.Errorf("run start command: %w", err))
-		case status != statusOK:
-			failed(errdefs.Invalidf("failed to run start command '%s': %s", wire.Clip(r.spec.start, 500), status))
-		}
-	}()
-	late := time.AfterFunc(readyTimeout, func() { failed(errdefs.Invalidf("the start command did not start within %v", readyTimeout)) })
-	select { // otherwise a template that is ready immediately could be saved before the command starts
-	case <-started:
-	case <-ended:
-	case <-wait.Done():
-	}
-	late.Stop()
-	err := r.awaitReady(wait)
-	stop(nil)
-	<-ended
-	return err
+	output := func(level, line string) { r.bd.output(level, stepFinalize, line) }
+	return r.agent.startCommand(ctx, command{text: r.spec.start, guest: r.startGuest()}, output, r.awaitReady)
 }
 
 // awaitReady waits until the ready command succeeds, or for readyDefault if there is none.

@@ -43,16 +43,31 @@ type guestAgent struct {
 	shell   []string // with the arguments before the command
 }
 
-func newGuestAgent(box Sandbox) *guestAgent {
+// newGuestAgent returns a client that connects with dial. token is empty if the guest agent requires none.
+func newGuestAgent(dial func(context.Context) (net.Conn, error), token string) *guestAgent {
 	transport := &http.Transport{
-		DialContext:        func(ctx context.Context, _, _ string) (net.Conn, error) { return box.Dial(ctx) },
+		DialContext:        func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		DisableCompression: true, MaxResponseHeaderBytes: maxGuestHead, MaxIdleConnsPerHost: 2,
 	}
-	g := &guestAgent{http: &http.Client{Transport: transport}}
+	g := &guestAgent{http: &http.Client{Transport: withToken{transport, token}}}
 	options := []connect.ClientOption{connect.WithReadMaxBytes(maxGuestMessage), connect.WithAcceptCompression("gzip", nil, nil)}
 	g.process = processconnect.NewProcessClient(g.http, "http://sandbox", options...)
 	g.files = filesystemconnect.NewFilesystemClient(g.http, "http://sandbox", options...)
 	return g
+}
+
+// withToken adds the guest agent's access token to each request.
+type withToken struct {
+	*http.Transport
+	token string
+}
+
+func (t withToken) RoundTrip(req *http.Request) (*http.Response, error) {
+	if t.token != "" {
+		req = req.Clone(req.Context())
+		req.Header.Set("X-Access-Token", t.token)
+	}
+	return t.Transport.RoundTrip(req)
 }
 
 func (g *guestAgent) close() { g.http.CloseIdleConnections() }

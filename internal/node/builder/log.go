@@ -28,7 +28,7 @@ type buildResult struct {
 	config     *agentv1.ImageConfig
 	guest      types.GuestSettings
 	checkpoint *agentv1.Checkpoint // nil without a start command
-	engine     types.Engine        // the engine that saved the checkpoint
+	engine     types.Engine        // the engine that started the template's processes
 	start      string
 	ready      string
 	size       types.Resources

@@ -217,7 +217,7 @@ func (r *run) step(ctx context.Context, s recipe.Step, after types.GuestSettings
 	r.claimStep(i)
 	defer r.releaseStep(i)
 	if r.sandbox == nil {
-		if err := r.openSandbox(ctx, r.layers, ""); err != nil {
+		if err := r.openSandbox(ctx, r.layers, r.spec.stepEngine()); err != nil {
 			return "", err
 		}
 	}
@@ -253,7 +253,7 @@ func (r *run) openSandbox(ctx context.Context, layers []string, engine types.Eng
 	if err != nil {
 		return err
 	}
-	r.agent = newGuestAgent(r.sandbox)
+	r.agent = newGuestAgent(r.sandbox.Dial, "")
 	r.recorder = r.images.NewRecorder()
 	if r.final {
 		return nil

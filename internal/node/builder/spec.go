@@ -29,7 +29,7 @@ type buildSpec struct {
 	steps    []recipe.Step
 	start    string
 	ready    string
-	engine   types.Engine // the engine for start and ready; steps always run in gVisor
+	engine   types.Engine // of the template; see stepEngine
 	// startGuest holds the settings for start and ready commands that are inherited from the base template. If it is nil, they use the
 	// settings after the last step.
 	startGuest *types.GuestSettings
@@ -65,6 +65,17 @@ func (o *buildSpec) cacheKey(digest string) string {
 	}
 	return o.cache + " " + digest
 }
+
+// stepEngine returns the engine that runs the steps.
+func (o *buildSpec) stepEngine() types.Engine {
+	if o.engine.RunsBuildSteps() {
+		return o.engine
+	}
+	return types.EngineGVisor
+}
+
+// stepKey is cacheKey for the results of steps, which depend on the kernel that they ran on. gVisor's keys name no engine.
+func (o *buildSpec) stepKey(digest string) string { return o.cacheKey(digest) + string(o.stepEngine()) }
 
 func fromWireBuild(req *agentv1.BuildRequest) (*buildSpec, error) {
 	o := &buildSpec{

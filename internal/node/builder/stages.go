@@ -121,5 +121,5 @@ func (r *run) stepKeys(steps []recipe.Step) ([]string, error) {
 			steps[i].FilesHash = hashOf("touched", s.FilesHash)
 		}
 	}
-	return recipe.Keys(strings.Join(append([]string{r.spec.cacheKey(r.base.Digest)}, r.layers...), " "), r.guest, steps)
+	return recipe.Keys(strings.Join(append([]string{r.spec.stepKey(r.base.Digest)}, r.layers...), " "), r.guest, steps)
 }

@@ -30,7 +30,7 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 		r.bd.output("warn", stepBase, fmt.Sprintf("the image lacks %s and has no supported package manager: commands that need them will fail", names))
 		return nil
 	}
-	keys, err := recipe.Keys(r.spec.cacheKey(r.base.Digest), types.GuestSettings{}, []recipe.Step{{Type: recipe.Run, Args: []string{lacks.Install, "root"}}})
+	keys, err := recipe.Keys(r.spec.stepKey(r.base.Digest), types.GuestSettings{}, []recipe.Step{{Type: recipe.Run, Args: []string{lacks.Install, "root"}}})
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 
 // install runs a command as root in the build's sandbox and returns the resulting layer.
 func (r *run) install(ctx context.Context, install string) (layer string, err error) {
-	if err := r.openSandbox(ctx, nil, ""); err != nil {
+	if err := r.openSandbox(ctx, nil, r.spec.stepEngine()); err != nil {
 		return "", err
 	}
 	ctx, done := r.sandbox.Within(ctx)

@@ -47,6 +47,8 @@ type Config struct {
 	Needed func(ctx context.Context, im *image.Image, template types.TemplateID) error
 	// Retains returns nil if other nodes can rely on this node's copy of an image.
 	Retains func(ctx context.Context, digest string) error
+	// Admit returns an error for a checkpoint that the node must not store. It may be nil.
+	Admit func(*checkpoint.Manifest) error
 	// Settings returns the parcel to send with a checkpoint, which has the settings of its sandbox. It returns nil if there is none.
 	Settings func(checkpoint string) ([]byte, error)
 	Logger   *slog.Logger
@@ -170,7 +172,7 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 	}
 	defer im.Close()
 	moved, err = t.fromAny(ctx, "checkpoint "+id, from, func(ctx context.Context, o origin) (int64, error) {
-		return receiveFrom(ctx, o, im, id)
+		return t.receiveFrom(ctx, o, im, id)
 	})
 	if err != nil {
 		return moved, errors.Join(err, discardIf(isDiskFull(err), im.Discard))
@@ -196,7 +198,7 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 }
 
 // receiveFrom downloads the rest of a checkpoint from one source. It sends a new request to skip files that the node has.
-func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string) (moved int64, err error) {
+func (t *Transfers) receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string) (moved int64, err error) {
 	mayReset, unchunked := true, "" // unchunked is the last file that was requested as chunks
 	for {
 		at, more, err := im.Next(ctx)
@@ -214,6 +216,11 @@ func receiveFrom(ctx context.Context, o origin, im *checkpoint.Import, id string
 		head, body, err := o.openCheckpoint(ctx, id, at)
 		if err != nil {
 			return moved, err
+		}
+		if t.cfg.Admit != nil {
+			if err := t.cfg.Admit(&head.Manifest); err != nil {
+				return moved, errors.Join(err, body.Close())
+			}
 		}
 		var n int64
 		if err = im.Begin(head); err == nil {

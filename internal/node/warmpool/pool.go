@@ -28,6 +28,11 @@ type Kind struct {
 	Size   types.Resources
 	// Checkpoint is what the sandbox is restored from. It is empty if the sandbox boots from its image.
 	Checkpoint string
+	Engine     types.Engine
+	// Owner is the project of an engine that knows each guest's owner from its start. Otherwise all projects share the pool.
+	Owner types.Project
+	// Settings are the template's types.GuestSettings as JSON, if the sandbox starts the template's processes before it is claimed.
+	Settings string
 }
 
 // Request is a request for a sandbox of a kind.
@@ -120,7 +125,8 @@ func (ps *Pools[S]) Demand(a Request, at time.Time) {
 		if k.Checkpoint == "" && a.Fork {
 			continue // a fork has its source's names, and does not show what they refer to now
 		}
-		moved := k.Digest != a.Kind.Digest || k.Checkpoint != a.Kind.Checkpoint
+		rival := k.Engine == a.Kind.Engine && k.Owner == a.Kind.Owner // engines start from different parts of the same build
+		moved := k.Digest != a.Kind.Digest || rival && (k.Checkpoint != a.Kind.Checkpoint || k.Settings != a.Kind.Settings)
 		other.Stale = other.Stale || moved && other.template == a.Template && other.name == a.Name
 	}
 }

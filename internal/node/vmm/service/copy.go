@@ -40,7 +40,7 @@ func (s *Service) disk(w http.ResponseWriter, r *http.Request) error {
 
 // receive imports the output of export, from this node or another.
 func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
-	c, err := copyOf(r)
+	c, err := s.copyOf(r)
 	if err != nil {
 		return err
 	}
@@ -51,12 +51,12 @@ func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func copyOf(r *http.Request) (types.VMCopy, error) {
+func (s *Service) copyOf(r *http.Request) (types.VMCopy, error) {
 	var c types.VMCopy
 	if err := json.Unmarshal([]byte(r.Header.Get(wire.CopyHeader)), &c); err != nil || string(c.VM.ID) != r.PathValue("id") {
 		return c, errdefs.Invalidf("header %s has no valid definition of this VM: %v", wire.CopyHeader, err)
 	}
-	return c, nil
+	return c, s.gate.CheckProject(c.VM.Project)
 }
 
 func (s *Service) depart(w http.ResponseWriter, r *http.Request) error {
@@ -65,7 +65,7 @@ func (s *Service) depart(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Service) arrive(w http.ResponseWriter, r *http.Request) error {
-	c, err := copyOf(r)
+	c, err := s.copyOf(r)
 	if err != nil {
 		return err
 	}

@@ -25,10 +25,18 @@ const maxWait = 30 * time.Second
 type Service struct {
 	vms  *vmm.Manager
 	load func() *agentv1.Load
+	gate gate
+}
+
+// gate decides whose VMs and images the node accepts.
+type gate interface {
+	CheckProject(p types.Project) error
+	// CheckServer is for data that names no project.
+	CheckServer() error
 }
 
 // New returns the service for a node's VMs. load returns the node's current load.
-func New(ms *vmm.Manager, load func() *agentv1.Load) *Service { return &Service{ms, load} }
+func New(ms *vmm.Manager, load func() *agentv1.Load, g gate) *Service { return &Service{ms, load, g} }
 
 func toWire(m *vmm.Info) *vmv1.Machine {
 	w := wire.VMToWire(&m.VM)
@@ -48,7 +56,11 @@ func (s *Service) PutMachine(ctx context.Context, req *vmv1.PutMachineRequest) (
 	if err := s.vms.Await(ctx); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	m, err := s.vms.Put(ctx, wire.VMFromWire(s.vms.Node(), req.GetMachine()), wire.FirstBootFromWire(req.GetFirstBoot()))
+	v := wire.VMFromWire(s.vms.Node(), req.GetMachine())
+	if err := s.gate.CheckProject(v.Project); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	m, err := s.vms.Put(ctx, v, wire.FirstBootFromWire(req.GetFirstBoot()))
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
@@ -187,6 +199,9 @@ func (s *Service) hasImage(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Service) putImage(w http.ResponseWriter, r *http.Request) error {
+	if err := s.gate.CheckServer(); err != nil {
+		return err
+	}
 	if err := s.vms.PutImage(r.Context(), r.PathValue("digest"), r.Body); err != nil {
 		return err
 	}
