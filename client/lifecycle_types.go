@@ -40,6 +40,8 @@ type Snapshot struct {
 
 // ForkSandboxRequest is the body of POST /v1/sandboxes/{id}/fork.
 type ForkSandboxRequest struct {
+	// Kind is "memory" (the default) or "files". With files, each fork boots. Older servers always copy the memory.
+	Kind string `json:"kind,omitempty"`
 	// Count is 1 to 100; 0 means 1.
 	Count int `json:"count,omitempty"`
 	// TimeoutSeconds is the timeout of each fork. 0 means 300, and -1 means no timeout.

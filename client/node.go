@@ -31,6 +31,8 @@ type Node struct {
 	Warm         int               `json:"warm"`
 	RegisteredAt time.Time         `json:"registered_at"`
 	LastSeenAt   time.Time         `json:"last_seen_at"`
+	// ContainerProjects are the projects that may use the node's container engine. If there are any, it serves no other project.
+	ContainerProjects []string `json:"container_projects,omitempty"`
 	// Creating counts the creates in flight.
 	Creating int `json:"creating"`
 	// StateAt is the time of the last state change.

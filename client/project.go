@@ -51,6 +51,9 @@ type Project struct {
 	EgressCeiling *EgressCeiling `json:"egress_ceiling,omitempty"`
 	// CheckpointEvery is the default interval between the recovery points of its sandboxes.
 	CheckpointEvery string `json:"checkpoint_every,omitempty"`
+	// Engine and ConvertSaves are described at [UpdateProjectRequest].
+	Engine       string `json:"engine,omitempty"`
+	ConvertSaves bool   `json:"convert_saves,omitempty"`
 }
 
 // CreateProjectRequest is the body of POST /v1/projects.

@@ -40,6 +40,10 @@ type UpdateProjectRequest struct {
 	Quota QuotaUpdate `json:"quota"`
 	// CheckpointEvery is the interval between the recovery points of its new sandboxes, such as "5m". Empty removes it.
 	CheckpointEvery *string `json:"checkpoint_every,omitempty"`
+	// Engine is the default engine of its new sandboxes and builds: "gvisor", "qemu" or "container". Empty means the cluster's.
+	Engine *string `json:"engine,omitempty"`
+	// ConvertSaves makes a request to save memory save only the files, if the sandbox's engine cannot save memory.
+	ConvertSaves *bool `json:"convert_saves,omitempty"`
 }
 
 // UpdateProject changes a project's quota, or the defaults of its sandboxes.

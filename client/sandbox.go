@@ -52,11 +52,16 @@ type Sandbox struct {
 	Volumes []VolumeMount `json:"volumes,omitempty"`
 	// NetworkAddress is the sandbox's permanent address in its private network.
 	NetworkAddress string `json:"network_address,omitempty"`
-	// Engine is "qemu", or empty for gVisor.
+	// Engine is "qemu" or "container", or empty for gVisor.
 	Engine string `json:"engine,omitempty"`
+	// Isolation is the boundary between the sandbox and its host: "gvisor", "vm", "container", or IsolationEmulatedVM. Older servers omit it.
+	Isolation string `json:"isolation,omitempty"`
 	// AccessToken authenticates requests to the guest agent. Lists omit it.
 	AccessToken string `json:"access_token,omitempty"`
 }
+
+// IsolationEmulatedVM is the isolation of a sandbox in a VM without KVM. Emulation is slow, and is no security boundary.
+const IsolationEmulatedVM = "emulated-vm"
 
 // CreateSandboxRequest is the body of POST /v1/sandboxes.
 type CreateSandboxRequest struct {

@@ -74,7 +74,7 @@ type CreateTemplateRequest struct {
 	Resources    Resources `json:"resources,omitzero"`
 	Username     string    `json:"registry_username,omitempty"`
 	Password     string    `json:"registry_password,omitempty"`
-	// Engine is "gvisor" or "qemu". If it is empty, the template keeps its engine.
+	// Engine is "gvisor", "qemu" or "container". If it is empty, the template keeps its engine.
 	Engine string `json:"engine,omitempty"`
 	// Steps run in order, in a sandbox.
 	Steps        []BuildStep `json:"steps,omitempty"`
@@ -147,7 +147,7 @@ type UpdateTemplateRequest struct {
 	IdleTimeout *bool `json:"idle_timeout,omitempty"`
 	// CheckpointEvery is the interval between the recovery points of its sandboxes, such as "5m" or "off". Empty means that of their project.
 	CheckpointEvery *string `json:"checkpoint_every,omitempty"`
-	// Engine runs its sandboxes: "gvisor", or "qemu" for VMs.
+	// Engine runs its sandboxes: "gvisor", "qemu" or "container". Empty means that of their project.
 	Engine *string `json:"engine,omitempty"`
 	// Egress are the default outbound rules. Empty lists remove them.
 	Egress *EgressLists `json:"egress,omitempty"`

@@ -199,6 +199,8 @@ func (d *daemon) limits() cluster.Limits {
 		ReservedDisk:      int64(d.cfg.ReservedDisk),
 		TemplatePlacement: d.cfg.PlacementCount(),
 		AllowInsecure:     d.cfg.AllowInsecureSandboxes,
+		DefaultEngine:     d.cfg.DefaultEngine,
+		RequireKVM:        d.cfg.RequireKVM,
 	}
 }
 

@@ -48,6 +48,10 @@ type Limits struct {
 	TemplatePlacement int
 	// AllowInsecure lets POST /sandboxes create sandboxes whose agent needs no access token, as version 0.1 did.
 	AllowInsecure bool
+	// DefaultEngine is the name of the engine for projects that select none. Empty means gVisor.
+	DefaultEngine string
+	// RequireKVM means that no guest starts in an emulated VM.
+	RequireKVM bool
 	// Standalone means that this is a node's standalone control plane. It leaves ended and moved sandboxes to the server.
 	Standalone bool
 }

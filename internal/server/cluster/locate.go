@@ -29,6 +29,7 @@ func (c *Cluster) OfNode(node types.NodeID, ids []string) []string {
 func (c *Cluster) SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, error) {
 	box, err := wire.SandboxFromWire(node, w)
 	box.EndAt = c.Nodes.Clocks.toServerTime(node, box.EndAt)
+	box.Emulated = box.Engine.UsesVM() && c.Nodes.RecordOf(node).Emulates
 	return box, err
 }
 

@@ -361,11 +361,12 @@ type nodeSummary struct {
 	// Leaving means that the node is being evacuated.
 	Leaving bool
 	// Has is the set of the node's images and checkpoints.
-	Has     map[string]struct{}
-	Load    float64
-	Labels  map[string]string
-	Taints  []types.Taint
-	Engines []string
+	Has      map[string]struct{}
+	Load     float64
+	Labels   map[string]string
+	Taints   []types.Taint
+	Engines  []string
+	Projects types.Dedication
 }
 
 // Summaries returns a summary of every node.
@@ -378,7 +379,7 @@ func (f *NodeTable) Summaries(now time.Time) []nodeSummary {
 		m := f.members[view.ID]
 		out = append(out, nodeSummary{
 			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.cordoned(), Leaving: m.load.Evacuation >= agentv1.Evacuation_EVACUATION_LEAVING, Lost: f.isLost(m, now), LowDisk: m.load.LowDisk,
-			Has: view.Images, Load: m.load.UsedDisk + float64(m.load.Sandboxes)/(1+float64(m.load.Sandboxes)), Labels: m.labels, Taints: m.settings.Taints, Engines: view.Engines,
+			Has: view.Images, Load: m.load.UsedDisk + float64(m.load.Sandboxes)/(1+float64(m.load.Sandboxes)), Labels: m.labels, Taints: m.settings.Taints, Engines: view.Engines, Projects: view.Projects,
 		})
 	}
 	return out

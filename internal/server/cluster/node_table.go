@@ -214,9 +214,10 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 	} else {
 		f.updateHolders(id, f.views[i].Images, images)
 	}
+	engines, missing := f.limits.usableEngines(&m.record)
 	f.views[i] = scheduler.Node{
 		ID: id, Name: m.record.Name, State: m.state, Cordoned: m.cordoned(), Labels: m.labels, Taints: m.settings.Taints,
-		Engines: m.record.Engines, MissingEngines: m.record.MissingEngines, Compat: m.compat, Images: images,
+		Engines: engines, MissingEngines: missing, Projects: m.record.Projects, Compat: m.compat, Images: images,
 		Capacity: m.load.Capacity, Allocated: m.load.Allocated.Add(m.dispatched), Sandboxes: m.load.Sandboxes + m.inFlight,
 		Creating: max(m.load.Creating, m.inFlight), Warm: m.load.Warm, Failures: m.failures,
 		UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, DiskPressure: m.load.DiskPressure,

@@ -155,6 +155,7 @@ func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpo
 	r := types.Replica{
 		ID: id, Home: mg.cluster.HomeOf(id), Generation: box.GetGeneration(), Checkpoint: checkpoint, ImageDigest: box.GetImageDigest(),
 		TemplateID: types.TemplateID(box.GetTemplateId()), Holders: []types.NodeID{node}, At: time.Now().UTC(), Engine: types.Engine(box.GetEngine()),
+		Project: types.ParseProject(box.GetProject()).String(),
 	}
 	if err := mg.cluster.WithdrawReplicas(ctx, id); err != nil { // the record of an earlier pause
 		return err

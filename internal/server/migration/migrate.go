@@ -139,6 +139,9 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, only types
 	if err := mg.checkMovable(&box); err != nil {
 		return nil, err
 	}
+	if box.State == types.StateRunning && !box.Engine.SavesMemory() { // see MoveGroup
+		return nil, errdefs.Conflictf("sandbox %s cannot move while it runs, because the engine %s cannot save memory: pause it with --files first", id, box.Engine)
+	}
 	v, anchored := mg.volumes.Anchor(&box)
 	if single := mg.volumes.SingleNode(&box); box.State == types.StateRunning && len(single) > 0 { // see MoveGroup
 		v, anchored = single[0], true
@@ -177,7 +180,13 @@ func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resumin
 	if !ok {
 		return scheduler.Request{}, errdefs.Unavailablef("sandbox %s: its node %s is not known", box.ID, box.NodeID)
 	}
-	ask := scheduler.Request{Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(), MadeOn: source.Compatibility().For(box)}
+	ask := scheduler.Request{
+		Project: box.Project, Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(),
+		MadeOn: source.Compatibility().For(box),
+	}
+	if !box.Engine.SavesMemory() {
+		ask.MadeOn = ask.MadeOn.ForBoot()
+	}
 	if box.State == types.StatePaused {
 		if !resuming {
 			ask.Resources = types.Resources{DiskBytes: box.Resources.DiskBytes}

@@ -8,6 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // jobKind is the type of a replication job.
@@ -87,11 +88,20 @@ type nodeView struct {
 	labels   map[string]string
 	taints   []types.Taint
 	engines  []string
+	projects types.Dedication
 }
 
 // runs reports whether a node has an engine.
 func (n *nodeView) runs(e types.Engine) bool {
-	return e == "" || slices.Contains(n.engines, e.NodeCapability())
+	return e.NodeCapability() == "" || slices.Contains(n.engines, e.NodeCapability())
+}
+
+// mayRecover reports whether a node serves the project of a replica. The record of an earlier version names none.
+func (n *nodeView) mayRecover(r *types.Replica) bool {
+	if r.Project == "" {
+		return len(n.projects) == 0 || slices.Contains(r.Holders, n.id)
+	}
+	return n.projects.Serves(types.ParseProject(r.Project))
 }
 
 // copyView is the input of planCopies.
@@ -256,7 +266,7 @@ func (p *copyPlan) newHome(r types.Replica) *nodeView {
 	}
 	bounds := p.constraints(r.TemplateID, r.Where)
 	suits := func(n *nodeView) bool {
-		return !n.leaving && n.compat.CanRestore(made) && n.runs(r.Engine) && bounds.Allows(n.labels, n.taints)
+		return !n.leaving && n.compat.CanRestore(made) && n.runs(r.Engine) && n.mayRecover(&r) && bounds.Allows(n.labels, n.taints)
 	}
 	to := p.best(func(n *nodeView) bool {
 		return slices.Contains(r.Holders, n.id) && n.holds(r.Checkpoint) && suits(n) && !p.skip((&Job{kind: jobRecover, Node: n.id, replica: r}).key())
@@ -365,7 +375,8 @@ func (p *copyPlan) holderTest(box *types.Sandbox, home *nodeView, r types.Replic
 	}
 	bounds := p.constraints(box.TemplateID, box.Metadata)
 	return func(n *nodeView) bool {
-		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && bounds.Allows(n.labels, n.taints)
+		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && n.projects.Serves(box.Project) &&
+			bounds.Allows(n.labels, n.taints)
 	}
 }
 
@@ -458,7 +469,7 @@ func (n *nodeView) canTake(t *types.Template, b types.Build, from *types.Compati
 	if b.Checkpoint != "" {
 		engine = b.Engine
 	}
-	return n.ready && n.schedulable && !n.hasBuild(b) && n.suits(b, from) && n.runs(engine)
+	return n.ready && n.schedulable && !n.hasBuild(b) && n.suits(b, from) && n.runs(engine) && templates.MayStore(n.projects, t)
 }
 
 // suits reports whether the node can start a build with the requirements from.

@@ -224,7 +224,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
-			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines,
+			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects,
 			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID],
 		})
 	}
@@ -289,7 +289,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 	r := types.Replica{
 		ID: j.box.ID, Home: j.box.NodeID, Generation: j.box.Generation, Checkpoint: j.box.Checkpoint, ImageDigest: j.box.ImageDigest,
 		TemplateID: j.box.TemplateID, Holders: slices.Clone(j.replica.Holders), Bucket: j.replica.Bucket, At: time.Now().UTC(),
-		MadeOn: j.replica.MadeOn, Where: cluster.HardConstraints(j.box.Metadata), Engine: j.box.Engine,
+		MadeOn: j.replica.MadeOn, Where: cluster.HardConstraints(j.box.Metadata), Engine: j.box.Engine, Project: j.box.Project.String(),
 	}
 	if r.MadeOn == nil { // record it now, because the node may change later
 		r.MadeOn = restoreRequirements(&j.box, mg.cluster.Nodes.Compatibility(r.Home))

@@ -20,7 +20,8 @@ var ErrTiedToVolume = errors.New("a volume ties the sandbox to its node")
 // ErrDisturbed marks the error of a move that has paused running sandboxes.
 var ErrDisturbed = errors.New("the failed move paused sandboxes")
 
-// Group is a set of single-node volumes with the sandboxes on one node that mount them. They can only move together.
+// Group is a set of single-node volumes with the sandboxes on one node that mount them. They can only move together, and only
+// while they are paused. A sandbox whose engine cannot save memory forms a group even without volumes.
 type Group struct {
 	Node      types.NodeID
 	Sandboxes []types.Sandbox
@@ -32,7 +33,7 @@ func (mg *Migrator) Groups(node types.NodeID, ids []types.SandboxID) (groups []G
 	for _, id := range ids {
 		box, _ := mg.cluster.Index.Get(id) // one that has just ended has no volumes
 		g := Group{Node: node, Sandboxes: []types.Sandbox{box}, Volumes: mg.volumes.SingleNode(&box)}
-		if len(g.Volumes) == 0 {
+		if len(g.Volumes) == 0 && (box.Engine.SavesMemory() || box.State == types.StatePaused) {
 			alone = append(alone, id)
 			continue
 		}
@@ -97,7 +98,7 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) err
 	err = mg.moveGroup(ctx, g, targets, timeouts)
 	for id, timeout := range timeouts {
 		if _, _, resumeErr := mg.sandboxes.Connect(context.WithoutCancel(ctx), id, sandboxes.ConnectRequest{Timeout: timeout}); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
-			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused to move with its volumes, and not resumed: " + resumeErr.Error()})
+			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused for a move, and not resumed: " + resumeErr.Error()})
 			err = errors.Join(err, resumeErr)
 		}
 	}
@@ -144,12 +145,12 @@ func (mg *Migrator) pauseAll(ctx context.Context, g *Group, timeouts map[types.S
 		box, err := mg.cluster.Live(ctx, g.Sandboxes[i].ID)
 		if err == nil && box.State != types.StatePaused {
 			timeout := remainingTimeout(&box, time.Now())
-			if box, err = mg.sandboxes.Pause(ctx, box.ID, types.CheckpointMemory); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
+			if box, err = mg.sandboxes.PauseFor(ctx, box.ID, "its node is being drained"); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
 				timeouts[g.Sandboxes[i].ID] = timeout // a node that did not respond may have paused it
 			}
 		}
 		if err != nil {
-			return nil, fmt.Errorf("move sandbox %s with its volumes: %w", g.Sandboxes[i].ID, err)
+			return nil, fmt.Errorf("pause sandbox %s for its move: %w", g.Sandboxes[i].ID, err)
 		}
 		paused = append(paused, box)
 	}

@@ -264,7 +264,7 @@ func (ns *Manager) evacuateBuild(ctx context.Context, node types.NodeID, t types
 	err := errdefs.Unavailablef("no other node can store it")
 	for _, to := range ns.cluster.Nodes.Schedulable() {
 		n, ok := ns.cluster.Nodes.Record(to)
-		if !ok || to == node || b.Checkpoint == types.CheckpointMemory && !n.Compatibility().CanRestore(made) {
+		if !ok || to == node || !templates.MayStore(n.Projects, &t) || b.Checkpoint == types.CheckpointMemory && !n.Compatibility().CanRestore(made) {
 			continue
 		}
 		work, cancel := context.WithTimeout(ctx, cluster.CopyDeadline)

@@ -63,7 +63,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Type: "node_registered", NodeID: n.ID, Message: fmt.Sprintf("node %s registered", n.Name),
 		Fields: map[string]string{"version": n.Version},
 	})
-	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA}, nil
+	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true}, nil
 }
 
 // AwaitRegistrations waits for the registrations in flight. A node that was revoked before the call cannot appear after it.
@@ -82,12 +82,14 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		Address: w.GetAddress(), CPUFeatures: w.GetCpuFeatures(), Machine: wire.ResourcesFromWire(w.GetMachine()), SecurityLevel: int(w.GetRights()),
 	}
 	n.Name = cmp.Or(n.Name, string(n.ID))
-	n.MissingEngines = missingEngines(w.GetMissingEngines())
+	n.MissingEngines, n.Projects = missingEngines(w.GetMissingEngines()), types.ParseDedication(w.GetProjects())
 	for _, e := range w.GetEngines() {
 		n.Engines = append(n.Engines, e.GetName())
 		n.FiltersEgress = n.FiltersEgress || slices.Contains(e.GetCapabilities(), types.CapabilityEgress)
 		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
 		n.Recovers = n.Recovers || slices.Contains(e.GetCapabilities(), types.CapabilityRecovery)
+		n.RunsStartup = n.RunsStartup || slices.Contains(e.GetCapabilities(), types.CapabilityStartup)
+		n.Emulates = n.Emulates || e.GetName() == vms.EngineName && slices.Contains(e.GetCapabilities(), "tcg")
 		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {
 			if n.EngineVersions == nil {
@@ -101,7 +103,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 
 // missingEngines shortens a node's reasons to one line each, because they appear in errors.
 func missingEngines(reported map[string]string) (out map[string]string) {
-	for _, name := range []string{vms.EngineName, types.EngineQEMU.NodeCapability()} {
+	for _, name := range []string{vms.EngineName, types.EngineQEMU.NodeCapability(), types.EngineContainer.NodeCapability()} {
 		why := strings.FieldsFunc(reported[name], unicode.IsControl)
 		if len(why) == 0 {
 			continue

@@ -12,10 +12,17 @@ import (
 // DefaultsChange lists the defaults of a project to update. A nil field is left unchanged, and an empty one is removed.
 type DefaultsChange struct {
 	CheckpointEvery *string
+	Engine          *string
+	ConvertSaves    *bool
 }
 
 // Check validates the change. Errors: ErrInvalid.
 func (h DefaultsChange) Check() error {
+	if h.Engine != nil {
+		if _, err := types.ParseEngine(*h.Engine); err != nil {
+			return err
+		}
+	}
 	if h.CheckpointEvery == nil {
 		return nil
 	}
@@ -54,6 +61,12 @@ func (ps *Manager) SetDefaults(ctx context.Context, name string, change Defaults
 	d := ps.cluster.Defaults.Of(p)
 	if change.CheckpointEvery != nil {
 		d.CheckpointEvery = *change.CheckpointEvery
+	}
+	if change.Engine != nil {
+		d.Engine = *change.Engine
+	}
+	if change.ConvertSaves != nil {
+		d.ConvertSaves = *change.ConvertSaves
 	}
 	if err := ps.storeDefaults(ctx, p, d); err != nil {
 		return Project{}, err

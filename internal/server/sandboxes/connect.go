@@ -104,6 +104,9 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 		return types.Sandbox{}, false, err
 	}
 	defer release()
+	if err := c.checkGuestStart(&h.Sandbox); err != nil && h.Sandbox.State == types.StatePaused {
+		return types.Sandbox{}, false, err
+	}
 	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
 		return types.Sandbox{}, false, err
 	}

@@ -148,17 +148,21 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	}
 	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery))
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
-	msg, err := c.createMessage(template, build, resolved)
+	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
 	if err != nil {
 		return createSpec{}, err
 	}
-	msg.Project, msg.Metadata = string(types.ScopeOf(ctx).Project()), types.StampOwner(ctx, msg.GetMetadata())
+	msg.Metadata = types.StampOwner(ctx, msg.GetMetadata())
 	ask, err := schedulingRequest(template, build, msg)
 	if err != nil {
 		return createSpec{}, err
 	}
 	vols, err := c.volumes.Reserve(ctx, req.Volumes)
 	if err != nil {
+		return createSpec{}, err
+	}
+	if err := checkRemoteVolume(types.Engine(msg.GetEngine()), vols.Remote); err != nil {
+		vols.Release(err)
 		return createSpec{}, err
 	}
 	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
@@ -181,7 +185,10 @@ func (c *Manager) recordPlacement(o *createSpec, box *types.Sandbox) {
 // schedulingRequest returns the scheduling request for a create. It asks for the build's checkpoint if there is one, and otherwise its image.
 // Errors: ErrInvalid for malformed scheduling metadata.
 func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateRequest) (scheduler.Request, error) {
-	req := scheduler.Request{Resources: wire.ResourcesFromWire(msg.GetResources()), Image: b.ImageDigest, Key: string(t.ID)}
+	req := scheduler.Request{Project: types.Project(msg.GetProject()), Resources: wire.ResourcesFromWire(msg.GetResources()), Image: b.ImageDigest, Key: string(t.ID)}
+	if b.Engine != types.Engine(msg.GetEngine()) { // it boots the image
+		b.Checkpoint, b.MadeOn = "", nil
+	}
 	if b.Checkpoint != "" {
 		req.Image = b.ID
 	}
@@ -196,6 +203,9 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	req.MadeOn = req.MadeOn.WithRules(wire.EgressFromWire(msg.GetEgress()))
 	if box := (types.Sandbox{Metadata: msg.GetMetadata()}); box.CheckpointEvery() > 0 {
 		req.MadeOn = req.MadeOn.WithRecovery()
+	}
+	if msg.GetGuest().GetStartup() != nil {
+		req.MadeOn = req.MadeOn.WithStartup()
 	}
 	if err := cluster.TemplateConstraints(&req, t); err != nil {
 		return req, err
@@ -214,9 +224,6 @@ func (c *Manager) validate(req *CreateRequest) error {
 			return err
 		}
 	}
-	if req.AutoResume && req.AutoPause && req.AutoPauseKind == types.CheckpointFiles {
-		return errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
-	}
 	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), checkInterval(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
 }
 
@@ -225,33 +232,34 @@ func (c *Manager) ownTokens() bool {
 	return len(c.routing.OutdatedProxies(types.SecurityLevelTokens)) == 0
 }
 
-func (c *Manager) createMessage(t types.Template, b types.Build, req CreateRequest) (*agentv1.CreateRequest, error) {
+func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build, req CreateRequest) (*agentv1.CreateRequest, error) {
 	own := cluster.OrElse(b.Resources, c.cluster.Limits.DefaultResources)
 	want := cluster.OrElse(req.Resources, own)
 	if err := cluster.CheckResources(want); err != nil {
 		return nil, err
 	}
-	engine, err := engineOf(&t, &b, &req)
+	engine, err := c.engineOf(p, &t, &b, &req)
 	if err != nil {
 		return nil, err
 	}
 	msg := &agentv1.CreateRequest{
-		Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
+		Project: string(p), Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
 		Resources: wire.ResourcesToWire(want), Metadata: withSeat(req.Metadata, req.Seat), Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
-		CustomSize: want != own, Guest: wire.GuestToWire(b.Guest), AutoPause: req.AutoPause,
+		CustomSize: want != own, Guest: wire.GuestToWire(guestOf(&b, engine, req.Env)), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),
 		OwnToken: c.ownTokens(), Egress: wire.EgressToWire(req.Egress),
 	}
 	if req.AutoPause {
-		kind, err := wire.KindToWire(req.AutoPauseKind)
-		if err != nil {
+		if req.AutoResume && req.AutoPauseKind == types.CheckpointFiles && engine.SavesMemory() {
+			return nil, errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
+		}
+		if msg.AutoPauseKind, err = c.saveKind(p, engine, req.AutoPauseKind, filesOnlyAutoPause); err != nil {
 			return nil, fmt.Errorf("auto_pause_kind: %w", err)
 		}
-		msg.AutoPauseKind = kind
 	}
 	switch {
-	case b.Checkpoint == "":
+	case b.Checkpoint == "" || b.Engine != engine:
 	case want == own:
 		msg.CheckpointId = b.ID
 	case t.Kind == types.TemplateSnapshot || b.StartCommand+b.ReadyCommand != "" || !recipe.HasServices(b.Guest.Env): // a boot starts only services

@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -24,6 +25,8 @@ type ForkRequest struct {
 	Count int
 	// Timeout of each fork, at least a second, or Never.
 	Timeout time.Duration
+	// Kind is what the forks get: memory by default. With files, they boot.
+	Kind types.CheckpointKind
 }
 
 // MaxForks is the maximum number of forks in one call.
@@ -73,7 +76,8 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	if h.Sandbox.State == types.StatePaused {
 		return nil, errdefs.Conflictf("sandbox %s is paused and cannot be forked: resume it first", id)
 	}
-	if err := c.cluster.Nodes.CheckSchedulable(h.Sandbox.NodeID); err != nil {
+	kind, err := c.saveKind(h.Sandbox.Project, h.Sandbox.Engine, req.Kind, filesOnlyFork)
+	if err = cmp.Or(err, c.cluster.Nodes.CheckSchedulable(h.Sandbox.NodeID), c.checkGuestStart(&h.Sandbox)); err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	inject := c.injection.SpecOf(&h.Sandbox)
@@ -90,9 +94,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
 	defer c.saving.begin(saved)()
-	point, err := c.save(ctx, h, &agentv1.SnapshotRequest{
-		Id: string(id), CheckpointId: saved, Kind: agentv1.CheckpointKind_CHECKPOINT_KIND_MEMORY,
-	})
+	point, err := c.save(ctx, h, &agentv1.SnapshotRequest{Id: string(id), CheckpointId: saved, Kind: kind})
 	if err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}

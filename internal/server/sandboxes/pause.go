@@ -16,7 +16,8 @@ import (
 var ErrAlreadyPaused = errors.New("the sandbox is already paused")
 
 // Pause checkpoints a sandbox and releases its CPU and memory. If another pause is in progress, Pause waits for it and succeeds. Errors:
-// ErrNotFound, ErrConflict if it is already paused or cannot be saved in its current state, ErrInvalid for an unknown kind, ErrUnavailable.
+// ErrNotFound, ErrConflict if it is already paused or cannot be saved in its current state, ErrInvalid for an unknown kind,
+// ErrUnsupported if its engine cannot save that kind, ErrUnavailable.
 func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.CheckpointKind) (types.Sandbox, error) {
 	keep, err := wire.KindToWire(kind)
 	if err != nil {
@@ -26,13 +27,41 @@ func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.Chec
 	if err != nil {
 		return types.Sandbox{}, err
 	}
+	req := &agentv1.PauseRequest{Id: string(id), Kind: keep}
+	if box := &h.Sandbox; box.State != types.StatePaused { // otherwise it gets the usual conflict
+		if req.Kind, err = c.saveKind(box.Project, box.Engine, kind, filesOnlySave); err != nil {
+			return types.Sandbox{}, fmt.Errorf("pause sandbox %s: %w", id, err)
+		}
+	}
+	if req.GetKind() != keep {
+		req.Reason = "paused on request"
+	}
+	return c.pause(ctx, h, req)
+}
+
+// PauseFor pauses a sandbox that its user has not asked to pause, and saves as much as its engine can. If that is only the files, the
+// sandbox's reason has the cause. Errors: those of Pause.
+func (c *Manager) PauseFor(ctx context.Context, id types.SandboxID, cause string) (types.Sandbox, error) {
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	req := &agentv1.PauseRequest{Id: string(id), Kind: wire.SavedKindToWire(h.Sandbox.Engine.BestCheckpoint())}
+	if !h.Sandbox.Engine.SavesMemory() {
+		req.Reason = cause
+	}
+	return c.pause(ctx, h, req)
+}
+
+func (c *Manager) pause(ctx context.Context, h cluster.Handle, req *agentv1.PauseRequest) (types.Sandbox, error) {
+	id := h.Sandbox.ID
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	defer c.cluster.MarkTransient(h, types.StateRunning, types.StatePausing)()
 	running := h.Sandbox.State != types.StatePaused
 	var resp *agentv1.PauseResponse
-	err = c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.Pause(ctx, &agentv1.PauseRequest{Id: string(id), Kind: keep})
+	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+		resp, err = h.Agent.Pause(ctx, req)
 		return err
 	})
 	if errors.Is(err, errdefs.ErrNotFound) {

@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 		return types.Sandbox{}, err
 	}
 	defer release()
-	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
+	if err := cmp.Or(c.checkGuestStart(&h.Sandbox), c.volumes.CheckResume(&h.Sandbox)); err != nil {
 		return types.Sandbox{}, err
 	}
 	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {

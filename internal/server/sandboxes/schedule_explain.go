@@ -29,7 +29,7 @@ func (c *Manager) ExplainSchedule(ctx context.Context, q ScheduleQuery) (cluster
 	if err != nil {
 		return cluster.Schedule{}, err
 	}
-	msg, err := c.createMessage(template, build, req)
+	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, req)
 	if err != nil {
 		return cluster.Schedule{}, err
 	}

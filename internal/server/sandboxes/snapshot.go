@@ -65,8 +65,7 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 			return templates.Snapshot{}, err
 		}
 	}
-	kind, err := wire.KindToWire(req.Kind)
-	if err != nil {
+	if _, err := wire.KindToWire(req.Kind); err != nil {
 		return templates.Snapshot{}, err
 	}
 	h, err := c.cluster.Resolve(ctx, id)
@@ -75,6 +74,10 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 	}
 	if err != nil {
 		return templates.Snapshot{}, err
+	}
+	kind, err := c.saveKind(h.Sandbox.Project, h.Sandbox.Engine, req.Kind, filesOnlySave)
+	if err != nil {
+		return templates.Snapshot{}, fmt.Errorf("snapshot sandbox %s: %w", id, err)
 	}
 	if len(h.Sandbox.Volumes) > 0 && kind == agentv1.CheckpointKind_CHECKPOINT_KIND_MEMORY {
 		return templates.Snapshot{}, errdefs.Conflictf("sandbox %s has the volume %s, which a memory snapshot cannot include; save only its files with the kind %q (`cloister sandbox snapshot --files`)",

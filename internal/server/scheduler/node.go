@@ -20,6 +20,8 @@ type Node struct {
 	Engines  []string
 	// MissingEngines has the reasons for the engines that it lacks.
 	MissingEngines map[string]string
+	// Projects are the projects that it is dedicated to.
+	Projects types.Dedication
 	// Compat has the properties that a checkpoint must be compatible with.
 	Compat *types.Compatibility
 	// Images has the digests of the node's images and the IDs of its checkpoints.
@@ -53,6 +55,9 @@ type Source interface{ Uint64() uint64 }
 // Request describes the sandbox to place.
 type Request struct {
 	Resources types.Resources
+	// Project must be one that the node serves, unless AnyProject is set.
+	Project    types.Project
+	AnyProject bool
 	// VMs is set if the request is for a VM.
 	VMs *VMHosts
 	// Engine must be one of the node's engines; empty accepts any.

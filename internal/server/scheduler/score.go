@@ -22,8 +22,10 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		v.Rejection = Cordoned
 	case n.State != types.NodeReady:
 		v.Rejection = NotReady
+	case !r.AnyProject && !n.Projects.Serves(r.Project):
+		v.Rejection, v.Project = Dedicated, r.Project
 	case !n.hasEngine(r.Engine):
-		v.Rejection, v.Missing = NoEngine, n.MissingEngines[r.Engine]
+		v.Rejection, v.Engine, v.Missing = NoEngine, r.Engine, n.MissingEngines[r.Engine]
 	case !n.Compat.CanRestore(r.MadeOn):
 		v.Rejection, v.Compat, v.MadeOn = Incompatible, n.Compat, r.MadeOn
 	case lacks:

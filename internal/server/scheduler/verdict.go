@@ -42,6 +42,8 @@ const (
 	NoDisk
 	// NoVolume means that the volumes of the sandbox are on another node.
 	NoVolume
+	// Dedicated means that the node serves only other projects.
+	Dedicated
 )
 
 // Verdict is the result for one node. It has numbers instead of text, so that scheduling does no formatting.
@@ -63,6 +65,9 @@ type Verdict struct {
 	Limit     types.Resources
 	// Missing is the selector condition that failed, for NoLabel, or the node's reason for NoEngine.
 	Missing string
+	// Engine is set for NoEngine, and Project for Dedicated.
+	Engine  string
+	Project types.Project
 	// Taint is the untolerated taint, for Tainted.
 	Taint *types.Taint
 	// Compat and MadeOn describe the node and the checkpoint's origin, if they are incompatible.
@@ -96,7 +101,12 @@ func (v Verdict) Reason() string {
 		return v.accepted()
 	case NotReady:
 		return "is " + string(v.State)
+	case Dedicated:
+		return types.NotServing(v.Project)
 	case NoEngine:
+		if v.Engine == types.EngineContainer.NodeCapability() {
+			return "has no container engine: " + cmp.Or(v.Missing, "choose another engine, or list a trusted project in the container-projects of a dedicated node")
+		}
 		return "cannot run QEMU: " + cmp.Or(v.Missing, "run `cloister doctor` on it for the cause")
 	case NoLabel:
 		return "does not match the selector " + v.Missing

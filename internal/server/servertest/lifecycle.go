@@ -119,7 +119,7 @@ func (n *Node) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.P
 	if err := n.moving.faults["Save"].Err; err != nil { // as when the engine rejects the save
 		return nil, err
 	}
-	if req.GetTimedOut() {
+	if b.Reason = req.GetReason(); req.GetTimedOut() {
 		b.Reason = "timeout"
 	}
 	n.turn(b, agentv1.State_STATE_PAUSING, "pausing")

@@ -45,6 +45,10 @@ type Node struct {
 	Machines bool
 	// VMs means that it accepts VMs.
 	VMs bool
+	// Emulates means that it runs VMs without KVM.
+	Emulates bool
+	// ContainerProjects are the projects that it is dedicated to. With any, it has the container engine.
+	ContainerProjects []string
 	// Room is how many sandboxes fit, or 0 for no limit.
 	Room int
 	// DiskPressure is sent in its reports.

@@ -115,7 +115,7 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	}
 	var capabilities []string
 	if !n.Old && !n.NoEgressFilter {
-		capabilities = []string{types.CapabilityEgress, types.CapabilityStages}
+		capabilities = []string{types.CapabilityEgress, types.CapabilityStages, types.CapabilityStartup}
 	}
 	n.mu.Unlock()
 	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion, Capabilities: capabilities}}
@@ -123,12 +123,17 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 		engines = append(engines, &nodev1.Engine{Name: types.EngineQEMU.NodeCapability(), Version: "7.2"})
 	}
 	if n.VMs {
-		engines = append(engines, &nodev1.Engine{Name: "qemu", Version: "7.2"})
+		accel := map[bool]string{false: "kvm", true: "tcg"}[n.Emulates]
+		engines = append(engines, &nodev1.Engine{Name: "qemu", Version: "7.2", Capabilities: []string{accel}})
+	}
+	if len(n.ContainerProjects) > 0 {
+		engines = append(engines, &nodev1.Engine{Name: types.EngineContainer.NodeCapability()})
 	}
 	resp, err := c.Nodes.Register(tb.Context(), &nodev1.RegisterRequest{
 		NodeId: string(n.ID), Name: "node-" + string(n.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
 		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Rights: rights,
 		CheckpointIds: n.Checkpoints(), ReplicaIds: n.Replicas(), NetworkPrefixes: n.NetworkConfig().GetPrefixes(), MissingEngines: n.MissingEngines,
+		Projects: n.ContainerProjects,
 	})
 	if err != nil {
 		tb.Fatal(err)

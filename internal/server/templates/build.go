@@ -151,7 +151,7 @@ func (c *Manager) checkSize(asked types.Resources) error {
 	if size == c.cluster.Limits.DefaultResources {
 		return nil
 	}
-	if d := c.cluster.Nodes.Place(scheduler.Request{Resources: size}, time.Now()); d.TooLarge {
+	if d := c.cluster.Nodes.Place(scheduler.Request{Resources: size, AnyProject: true}, time.Now()); d.TooLarge {
 		return cluster.PlacementError(d)
 	}
 	return nil
@@ -273,7 +273,13 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 		return task{}, err
 	}
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
-	next.message.Cache, next.message.Engine = string(t.Project), string(t.Engine)
+	engine := t.Engine
+	if next.message.Shared = belongsToCluster(&t); !next.message.GetShared() { // no default applies to a template of all projects
+		if engine, err = c.cluster.EngineFor(t.Project, t.EngineName()); err != nil {
+			return task{}, err
+		}
+	}
+	next.message.Cache, next.message.Engine = string(t.Project), string(engine)
 	next.message.Egress = wire.EgressToWire(c.cluster.Ceilings.Of(t.Project).Narrow(t.Egress))
 	if r.FromTemplate != "" {
 		base, err := c.baseOf(ctx, t, id, r.FromTemplate)

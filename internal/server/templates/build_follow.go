@@ -218,10 +218,11 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 		b.Result = types.Build{
 			ID: id, ImageDigest: w.GetImageDigest(), ImageBytes: w.GetImageBytes(), Source: w.GetSource(), Guest: wire.GuestFromWire(w.GetGuest()), Config: wire.ConfigFromWire(w.GetConfig()),
 			StartCommand: w.GetStartCommand(), ReadyCommand: w.GetReadyCommand(), Resources: wire.ResourcesFromWire(w.GetResources()),
+			Engine: types.Engine(w.GetEngine()),
 		}
 		if p := w.GetCheckpoint(); p != nil {
 			b.Result.Checkpoint, b.Result.CheckpointBytes, b.checkpoint = wire.CheckpointKind(p.GetKind()), p.GetBytes(), p.GetId()
-			b.Result.MadeOn, b.Result.Engine = bd.cluster.Nodes.Compatibility(node).Public(), types.Engine(w.GetEngine())
+			b.Result.MadeOn = bd.cluster.Nodes.Compatibility(node).Public()
 		}
 	case agentv1.BuildState_BUILD_STATE_FAILED:
 		b.State = types.BuildFailed

@@ -78,13 +78,15 @@ func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) erro
 
 // nodeFor chooses the node for a build.
 func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (types.NodeID, error) {
-	ask := scheduler.Request{Image: msg.GetBaseImageDigest(), Engine: types.Engine(msg.GetEngine()).NodeCapability()}
+	engine := types.Engine(msg.GetEngine())
+	ask := scheduler.Request{Project: types.ParseProject(msg.GetCache()), Image: msg.GetBaseImageDigest(), Engine: engine.NodeCapability()}
+	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // no other project's sandboxes depend on the result then
 	extended := slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool { return recipe.IsExtended(s.GetType()) })
 	if rules := msg.GetEgress() != nil; rules || extended { // an older node would ignore the rules, and reject the steps
 		ask.MadeOn = &types.Compatibility{NeedsFilter: rules, NeedsStages: extended}
 	}
 	decision := bd.cluster.Nodes.Place(ask, time.Now())
-	if len(decision.Candidates) == 0 && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
+	if len(decision.Candidates) == 0 && !engine.RunsBuildSteps() && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
 		ask.Engine = ""
 		decision = bd.cluster.Nodes.Place(ask, time.Now())
 	}
@@ -148,6 +150,7 @@ func (bd *builder) tryBase(ctx context.Context, node types.NodeID, t task) (Buil
 		TemplateId: baseImageOwner, BuildId: NewBuildID(), Sources: t.message.GetSources(),
 		RegistryUsername: t.message.GetRegistryUsername(), RegistryPassword: t.message.GetRegistryPassword(),
 		InstallTools: t.message.GetInstallTools(), Resources: t.message.GetResources(), Cache: t.message.GetCache(),
+		Engine: t.message.GetEngine(), Shared: t.message.GetShared(),
 	}
 	if err := bd.send(ctx, node, try); err != nil {
 		return Build{}, err

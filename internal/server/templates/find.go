@@ -24,6 +24,11 @@ func belongsToCluster(t *types.Template) bool {
 	return isDefault(t) || t.Project == "" && slices.ContainsFunc(t.Names, isBuiltinName)
 }
 
+// MayStore reports whether a node with a dedication may store a template: one of its own projects, or a built one that all projects can use.
+func MayStore(node types.Dedication, t *types.Template) bool {
+	return node.Serves(t.Project) || t.Kind == types.TemplateBuilt && (t.Public || belongsToCluster(t))
+}
+
 // find resolves a name or ID for a request. It prefers the request's project, and falls back to a template that another project shares,
 // redacted by asShared. Errors: ErrNotFound.
 func (ts *templates) find(ctx context.Context, key string) (types.Template, error) {

@@ -28,14 +28,19 @@ type PushRequest struct {
 	RegistryPassword string
 }
 
-// pushNode returns the node that pushes an image. That node first fetches an image that only the bucket has.
+// pushNode returns the node that pushes an image. That node first fetches an image that only the bucket has, or only nodes of
+// other projects.
 // Errors: ErrConflict if only other nodes than the requested one have the image, ErrUnavailable if it has no source.
 func (c *Manager) pushNode(ctx context.Context, id types.TemplateID, image string, req *PushRequest) (node types.NodeID, err error) {
-	holders := c.cluster.Nodes.Holders(image)
+	project := types.ScopeOf(ctx).Project()
+	if err := c.cluster.Nodes.RecordOf(req.Node).Projects.Check(project); err != nil { // the request has the project's registry login
+		return "", err
+	}
+	holders := slices.DeleteFunc(c.cluster.Nodes.Holders(image), func(n types.NodeID) bool { return !c.cluster.Nodes.RecordOf(n).Projects.Serves(project) })
 	switch {
 	case len(holders) == 0 && c.cluster.Nodes.Fetchable(image):
 		if node = req.Node; node == "" {
-			if node, err = c.nodeFor(&agentv1.BuildRequest{BaseImageDigest: image}); err != nil {
+			if node, err = c.nodeFor(&agentv1.BuildRequest{BaseImageDigest: image, Cache: string(project)}); err != nil {
 				return "", err
 			}
 		}

@@ -28,7 +28,7 @@ type TemplateChange struct {
 	IdleTimeout *bool
 	// CheckpointEvery is the interval between the recovery points of its sandboxes. Empty means that of their project.
 	CheckpointEvery *string
-	// Engine runs its sandboxes. Empty means the default engine.
+	// Engine runs its sandboxes. Empty means that of their project.
 	Engine *string
 	// Egress are its default outbound rules. Empty lists remove them.
 	Egress *client.EgressLists
@@ -76,7 +76,7 @@ func (h *TemplateChange) apply(t *types.Template, by types.KeyRole, now time.Tim
 		if err != nil {
 			return err
 		}
-		next.Engine = engine
+		next.Engine, next.EngineSet = engine, *h.Engine != ""
 	}
 	if h.CheckpointEvery != nil {
 		if _, err := types.ParseCheckpointInterval(*h.CheckpointEvery); err != nil {

@@ -68,7 +68,7 @@ func (vs *Manager) Fits(ctx context.Context, req *Request) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
+	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
 	if err := errors.Join(needNetworks(&ask, &v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return 0, err
 	}

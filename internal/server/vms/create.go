@@ -21,7 +21,7 @@ import (
 
 const (
 	// EngineName is the engine that nodes advertise if they can run VMs.
-	EngineName = "qemu"
+	EngineName = cluster.EngineVMs
 	// LabelAccel is the label in which those nodes report their CPU accelerator.
 	LabelAccel = types.LabelPrefix + "vm-accel"
 
@@ -96,7 +96,7 @@ func (vs *Manager) Measure(ctx context.Context, req *Request) (types.Resources, 
 
 // checkFits rejects a VM that is too large for its node or, if it has none yet, for every node.
 func (vs *Manager) checkFits(v *types.VM) error {
-	if d := vs.cluster.Nodes.Place(scheduler.Request{Resources: v.Size(), Engine: EngineName, Only: v.Node, VMs: vs.Hosts()}, time.Now()); d.TooLarge {
+	if d := vs.cluster.Nodes.Place(scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, Only: v.Node, VMs: vs.Hosts()}, time.Now()); d.TooLarge {
 		return cluster.PlacementError(d)
 	}
 	return nil
@@ -123,7 +123,7 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 // provision stores the record of a new VM and creates the VM on the best node.
 func (vs *Manager) provision(ctx context.Context, v *types.VM, req *Request) error {
 	v.Egress = vs.cluster.Ceilings.Of(v.Project).Narrow(v.Egress) // a duplicate has the rules of its source
-	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
+	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, Key: cmp.Or(v.Project.String(), string(v.ID))}
 	if err := errors.Join(constrain(vs.cluster, &ask, req), vs.joinNetwork(ctx, v, req), needNetworks(&ask, v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return err
 	}

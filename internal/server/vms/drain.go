@@ -22,7 +22,7 @@ func (vs *Manager) OnNode(node types.NodeID) []types.VM {
 
 // PlanMove returns the best other node for a VM. Errors: ErrExhausted if none accepts it, ErrConflict if it runs and can resume on none.
 func (vs *Manager) PlanMove(v *types.VM) (types.NodeID, error) {
-	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
+	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
 	if err := errors.Join(constrain(vs.cluster, &ask, &Request{}), needNetworks(&ask, v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return "", err
 	}

@@ -105,7 +105,7 @@ func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
 	if err != nil {
 		return VM{}, err
 	}
-	ask := scheduler.Request{Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
+	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
 	if err := errors.Join(constrain(vs.cluster, &ask, &Request{Node: node}), needNetworks(&ask, &v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
 		return VM{}, err
 	}

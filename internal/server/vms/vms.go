@@ -211,6 +211,9 @@ func (vs *Manager) Command(ctx context.Context, ref string, action types.VMActio
 }
 
 func (vs *Manager) command(ctx context.Context, v *types.VM, action types.VMAction, grace time.Duration) (VM, error) {
+	if err := vs.cluster.CheckVMStart(v.Node); err != nil && action == types.VMStart {
+		return vs.withStatus(*v), err
+	}
 	err := vs.client.call(ctx, v.Node, func(ctx context.Context, at vmv1connect.MachineServiceClient) error {
 		resp, err := at.Command(ctx, &vmv1.CommandRequest{Id: string(v.ID), Action: string(action), Grace: durationpb.New(grace)})
 		if err == nil {

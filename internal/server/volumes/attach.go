@@ -116,7 +116,7 @@ func (s *Manager) ensureAttached(ctx context.Context, v *types.Volume) error {
 	if err := s.reachable(v); err != nil || v.NodeLocal() || s.cluster.Nodes.IsReporting(v.Node) {
 		return err
 	}
-	d := s.cluster.Nodes.Place(scheduler.Request{Key: string(v.ID)}, time.Now())
+	d := s.cluster.Nodes.Place(scheduler.Request{Project: v.Project, Key: string(v.ID)}, time.Now())
 	if len(d.Candidates) == 0 {
 		return errdefs.Unavailablef("volume %s: no node is available to access its files: %s", v.Name, d.Explain(1))
 	}

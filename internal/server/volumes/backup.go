@@ -208,7 +208,7 @@ func (s *Manager) recover(ctx context.Context, v *types.Volume) error {
 	if err != nil {
 		return err
 	}
-	d := s.cluster.Nodes.PlaceAmong(scheduler.Request{Key: string(v.ID)}, time.Now(), func(n types.Node) bool { return n.ID != v.Node })
+	d := s.cluster.Nodes.PlaceAmong(scheduler.Request{Project: v.Project, Key: string(v.ID)}, time.Now(), func(n types.Node) bool { return n.ID != v.Node })
 	if len(d.Candidates) == 0 {
 		return cluster.PlacementError(d)
 	}

@@ -51,7 +51,7 @@ func (s *Manager) Move(ctx context.Context, ref string, to types.NodeID) (Volume
 	if err := s.awaitReport(ctx, &v); err != nil {
 		return Volume{}, err
 	}
-	d := s.cluster.Nodes.PlaceAmong(scheduler.Request{Key: string(v.ID)}, time.Now(), func(n types.Node) bool { return n.ID != v.Node && (to == "" || n.ID == to) })
+	d := s.cluster.Nodes.PlaceAmong(scheduler.Request{Project: v.Project, Key: string(v.ID)}, time.Now(), func(n types.Node) bool { return n.ID != v.Node && (to == "" || n.ID == to) })
 	if len(d.Candidates) == 0 {
 		return Volume{}, fmt.Errorf("move volume %s: %w", v.Name, cluster.PlacementError(d))
 	}

@@ -78,7 +78,9 @@ type claim struct {
 type Reservation struct {
 	Mounts []types.VolumeMount
 	// Node is the only node that can mount all the volumes, or empty if any node can.
-	Node    types.NodeID
+	Node types.NodeID
+	// Remote is the name of a volume that is not node-local, or empty if there is none.
+	Remote  string
 	manager *Manager
 	claims  []*claim
 	// relocatable are the volumes that any node can attach.
@@ -130,6 +132,9 @@ func (s *Manager) Reserve(ctx context.Context, wanted []MountRequest) (*Reservat
 			return nil, err
 		}
 		h.Mounts, volumes = append(h.Mounts, m), append(volumes, v)
+		if !v.NodeLocal() {
+			h.Remote = v.Name
+		}
 	}
 	if err := s.acquire(h); err != nil {
 		return nil, err

@@ -173,7 +173,7 @@ func (s *Manager) record(ctx context.Context, v *types.Volume) error {
 
 // place creates the volume on the first candidate node that succeeds.
 func (s *Manager) place(ctx context.Context, v *types.Volume) error {
-	d := s.cluster.Nodes.Place(scheduler.Request{Key: string(v.ID)}, time.Now())
+	d := s.cluster.Nodes.Place(scheduler.Request{Project: v.Project, Key: string(v.ID)}, time.Now())
 	if len(d.Candidates) == 0 {
 		return cluster.PlacementError(d)
 	}

@@ -101,7 +101,7 @@ func (b sandboxBackend) restart(ctx context.Context, p *types.Participant) error
 }
 
 func (b sandboxBackend) stop(ctx context.Context, p *types.Participant) error {
-	_, err := b.Pause(ctx, types.SandboxID(p.Machine), types.CheckpointMemory)
+	_, err := b.PauseFor(ctx, types.SandboxID(p.Machine), "its workshop has stopped it")
 	return unless(err, errdefs.ErrNotFound, errdefs.ErrConflict)
 }
 

@@ -222,7 +222,7 @@ CreateTemplate:
   from_template: Template name or ID, with an optional tag.
   engine:
     description: The engine that runs its sandboxes. If omitted, the template's current engine is used.
-    enum: [gvisor, qemu]
+    enum: [gvisor, qemu, container]
   force: Ignore the step cache.
   bare: Use the source image as it is, without installing missing sudo, CA certificates, git or other tools.
   run_env: Environment variables for RUN steps, such as proxy settings. They are neither stored in the template nor part of the cache key.
@@ -489,6 +489,10 @@ Fork:
 
 ForkSandbox:
   _: A request to fork a sandbox.
+  kind:
+    description: What the forks get. With files, each one boots.
+    enum: [memory, files]
+    default: memory
   count: {minimum: 1, maximum: 100, default: 1}
   timeout_seconds:
     description: "-1 for no timeout."
@@ -601,6 +605,7 @@ NetworkMember:
 
 Node:
   _: A host that runs sandboxes.
+  container_projects: The projects that may use its container engine. If there are any, it serves no other project.
   state: {enum: [ready, suspect, down, cordoned, draining, drained]}
   own_labels: The labels that an administrator set. They are also included in labels.
   cordoned: The node gets no new sandboxes, regardless of its state.
@@ -665,6 +670,10 @@ ProbedNode:
 
 Project:
   _: A project with its resource counts.
+  engine:
+    description: The default engine of its sandboxes and builds. Absent for the cluster's.
+    enum: [gvisor, qemu, container]
+  convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory.
   checkpoint_every: The default interval between the recovery points of its sandboxes.
   created_at: Absent for the built-in project `default`.
   created_by: ID of the key that created it. Absent for root on the server.
@@ -801,8 +810,11 @@ Sandbox:
   auto_resume: A request resumes it while it is paused.
   idle_timeout: The timeout counts from the last activity, so end_at moves.
   engine:
-    description: "The engine that runs it. Default: gvisor. With qemu, it runs in a Linux VM."
-    enum: [gvisor, qemu]
+    description: "The engine that runs it. Absent for gvisor."
+    enum: [gvisor, qemu, container]
+  isolation:
+    description: "The boundary between it and its host. An emulated VM is slow and is no security boundary. A container shares the host's kernel."
+    enum: [gvisor, vm, emulated-vm, container]
   paused_at: When it was paused.
   paused_kind:
     description: What the pause saved.
@@ -971,8 +983,8 @@ Template:
   tolerations: The taints that its sandboxes tolerate.
   idle_timeout: The timeouts of its sandboxes count from their last activity.
   engine:
-    description: "The engine that runs its sandboxes. Default: gvisor. With qemu, each runs in a Linux VM."
-    enum: [gvisor, qemu]
+    description: The engine that runs its sandboxes. Absent if their project selects it.
+    enum: [gvisor, qemu, container]
   egress: The outbound rules of its builds, and of its sandboxes that request none.
 
 TemplateBuild:
@@ -1020,6 +1032,10 @@ UpdateNode:
 
 UpdateProject:
   _: Changes to a project.
+  engine:
+    description: The default engine of its new sandboxes and builds. Empty for the cluster's.
+    enum: [gvisor, qemu, container, ""]
+  convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected.
   checkpoint_every: The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none.
 
 UpdateTemplate:
@@ -1031,8 +1047,8 @@ UpdateTemplate:
   tolerations: The taints that its sandboxes tolerate.
   idle_timeout: The timeouts of its sandboxes count from their last activity.
   engine:
-    description: The engine that runs its sandboxes. With qemu, each runs in a Linux VM.
-    enum: [gvisor, qemu]
+    description: The engine that runs its sandboxes. Empty for that of their project.
+    enum: [gvisor, qemu, container, ""]
   egress: The default outbound rules. Empty lists remove them.
 
 UpdateUser:

@@ -218,7 +218,7 @@ func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
 		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(),
 		Problems: each(n.Problems, func(p cluster.HostProblem) client.HostProblem { return client.HostProblem(p) }),
 		Address:  n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
-		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit,
+		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit, ContainerProjects: n.Projects.Names(),
 	}
 	if w.Engines == nil {
 		w.Engines = []string{}

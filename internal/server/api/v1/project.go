@@ -127,7 +127,7 @@ func (h *projectHandler) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	var p projects.Project
-	defaults := projects.DefaultsChange{CheckpointEvery: body.CheckpointEvery}
+	defaults := projects.DefaultsChange{CheckpointEvery: body.CheckpointEvery, Engine: body.Engine, ConvertSaves: body.ConvertSaves}
 	err := defaults.Check()
 	if err == nil && (body.Quota != client.QuotaUpdate{} || defaults == projects.DefaultsChange{}) {
 		p, err = h.projects.SetQuota(r.Context(), r.PathValue("name"), projects.QuotaChange(body.Quota))
@@ -175,6 +175,7 @@ func projectToWire(p projects.Project) client.Project {
 	return client.Project{
 		Name: p.Name.String(), Description: p.Description, CreatedAt: p.CreatedAt, CreatedBy: p.CreatedBy,
 		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling), CheckpointEvery: p.Defaults.CheckpointEvery,
+		Engine: p.Defaults.Engine, ConvertSaves: p.Defaults.ConvertSaves,
 		Sandboxes: p.Sandboxes, Templates: p.Templates, Snapshots: p.Snapshots, Volumes: p.Volumes, Networks: p.Networks, VMs: p.VMs, Images: p.Images, Workshops: p.Workshops, Keys: p.Keys, Users: p.Users,
 	}
 }

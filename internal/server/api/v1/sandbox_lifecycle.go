@@ -74,7 +74,7 @@ func (h *sandboxHandler) fork(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	forks, err := h.sandboxes.Fork(r.Context(), id, sandboxes.ForkRequest{Count: body.Count, Timeout: life})
+	forks, err := h.sandboxes.Fork(r.Context(), id, sandboxes.ForkRequest{Count: body.Count, Timeout: life, Kind: types.CheckpointKind(body.Kind)})
 	if err != nil {
 		return err
 	}

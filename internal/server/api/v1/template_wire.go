@@ -12,7 +12,7 @@ func templateToWire(t types.Template) client.Template {
 		ID: string(t.ID), Kind: string(t.Kind), Project: t.Project.String(), Names: t.Names, Public: t.Public, Tags: make(map[string]client.Tag, len(t.Tags)),
 		Builds: each(t.Builds, templateBuildToWire), SourceSandbox: string(t.SourceSandbox),
 		Placement: templates.PlacementText(t.Placement), NodeSelector: t.NodeSelector, NodeAffinity: t.NodeAffinity, Tolerations: t.Tolerations,
-		IdleTimeout: t.IdleTimeout, CheckpointEvery: t.CheckpointEvery, Engine: string(t.Engine), Egress: listsToWire(t.Egress),
+		IdleTimeout: t.IdleTimeout, CheckpointEvery: t.CheckpointEvery, Engine: t.EngineName(), Egress: listsToWire(t.Egress),
 		CreatedAt: t.CreatedAt, UpdatedAt: t.UpdatedAt,
 	}
 	if w.Names == nil {

@@ -55,7 +55,7 @@ func sandboxToWire(b types.Sandbox) client.Sandbox {
 		Project: b.Project.String(), State: string(b.State), Reason: b.Reason, Generation: b.Generation, Resources: resourcesToWire(b.Resources),
 		Metadata: b.Metadata, StartedAt: b.StartedAt, EndAt: b.EndAt, EndedAt: b.EndedAt, Secure: b.Secure,
 		AllowInternet: b.HasInternet(), AutoPause: b.AutoPause, AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout,
-		PausedAt: b.PausedAt, PausedKind: string(b.PausedKind), PausedBytes: b.PausedBytes, NetworkAddress: b.Address, Engine: string(b.Engine),
+		PausedAt: b.PausedAt, PausedKind: string(b.PausedKind), PausedBytes: b.PausedBytes, NetworkAddress: b.Address, Engine: string(b.Engine), Isolation: b.Isolation(),
 		RecoveryPointAt: b.RecoveryPoint.At, RecoveredAt: b.RecoveredAt, RecoveredFrom: b.RecoveredFrom, Interrupted: b.Interrupted,
 	}
 	if b.Egress != nil {
