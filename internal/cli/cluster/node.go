@@ -231,6 +231,9 @@ func (nc nodeCommands) printNode(n client.Node) error {
 			command.Row(w, "recent failures", strconv.FormatFloat(n.Failures, 'f', 1, 64))
 		}
 		command.Row(w, "engines", strings.Join(n.Engines, ","))
+		if len(n.ContainerProjects) > 0 {
+			command.Row(w, "dedicated to", strings.Join(n.ContainerProjects, ","))
+		}
 		command.Row(w, "version", n.Version)
 		command.Row(w, "system", n.Architecture+", "+n.Kernel)
 		command.Row(w, "registered", n.RegisteredAt.Local().Format(time.DateTime))

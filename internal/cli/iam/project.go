@@ -22,7 +22,8 @@ func (a iamCommands) projectCommand() *cobra.Command {
 			"templates, snapshots and keys, and a project's key works only there. Select a project with --project\n" +
 			"or CLOISTER_PROJECT.",
 		Example: "  cloister project create course\n  cloister key create ada --role sandboxes --project course\n  cloister sandbox ls --project course",
-	}, a.projectCreate(), a.projectList(), a.projectShow(), a.projectQuota(), a.projectSetEgress(), a.projectCheckpointEvery(), a.projectUsage(), a.projectRemove())
+	}, a.projectCreate(), a.projectList(), a.projectShow(), a.projectQuota(), a.projectSetEgress(), a.projectCheckpointEvery(), a.projectEngine(),
+		a.projectConvertSaves(), a.projectUsage(), a.projectRemove())
 }
 
 func (a iamCommands) projectCreate() *cobra.Command {
@@ -117,6 +118,12 @@ func (a iamCommands) projectShow() *cobra.Command {
 				quotaRows(w, p.Quota, p.Use)
 				if p.CheckpointEvery != "" {
 					command.Row(w, "checkpoint every", p.CheckpointEvery)
+				}
+				if p.Engine != "" {
+					command.Row(w, "engine", p.Engine)
+				}
+				if p.ConvertSaves {
+					command.Row(w, "convert saves", "on")
 				}
 				if limit := p.EgressCeiling; limit != nil {
 					command.Row(w, "outbound ceiling", cmp.Or(strings.Join(limit.Allow, ", "), "no internet"))

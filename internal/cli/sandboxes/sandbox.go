@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,9 +81,25 @@ func listSandboxes(ctx context.Context, cn *clientconn.Conn, filter client.ListS
 
 func sandboxTable(w io.Writer, all []client.Sandbox, nodes command.NodesByID) {
 	head := []string{"ID", "TEMPLATE", "STATE", "CPU", "MEMORY", "STARTED", "EXPIRES", "NODE", "METADATA"}
+	engines := slices.ContainsFunc(all, func(s client.Sandbox) bool { return s.Engine != "" })
+	if engines {
+		head = append(head, "ENGINE")
+	}
 	command.ProjectRows(w, head, all, func(s client.Sandbox) string { return s.Project }, func(s client.Sandbox) []string {
-		return []string{s.ID, s.Template, s.State, command.CPUs(s.Resources.MilliCPU), command.Size(s.Resources.MemoryBytes), command.Ago(s.StartedAt), formatDeadline(s), nodes.Of(s.NodeID), command.Pairs(s.Metadata)}
+		cells := []string{s.ID, s.Template, s.State, command.CPUs(s.Resources.MilliCPU), command.Size(s.Resources.MemoryBytes), command.Ago(s.StartedAt), formatDeadline(s), nodes.Of(s.NodeID), command.Pairs(s.Metadata)}
+		if engines {
+			cells = append(cells, engineText(&s))
+		}
+		return cells
 	})
+}
+
+// engineText names a sandbox's engine, and marks emulation.
+func engineText(s *client.Sandbox) string {
+	if s.Isolation == client.IsolationEmulatedVM {
+		return s.Engine + " (emulated)"
+	}
+	return cmp.Or(s.Engine, "gvisor")
 }
 
 // Sandbox states that the commands distinguish.
@@ -149,8 +166,9 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	}
 	recoveryRows(w, &s)
 	egressRows(w, &s)
-	if s.Engine != "" {
-		command.Row(w, "engine", s.Engine)
+	command.Row(w, "engine", cmp.Or(s.Engine, "gvisor"))
+	if s.Isolation == client.IsolationEmulatedVM {
+		command.Row(w, "warning", command.EmulationWarning)
 	}
 	for _, v := range s.Volumes {
 		command.Row(w, "volume", mountText(v))
@@ -187,7 +205,7 @@ func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	fl.StringArrayVar(&f.volumes, "volume", nil, "mount a volume, as `NAME:PATH`, or NAME:PATH:ro for read-only (repeatable)")
 	fl.StringVar(&f.network, "network", "", "private `network` to join")
 	fl.StringVar(&f.name, "name", "", "DNS `NAME` in the network, in addition to the ID")
-	engineFlag(c, &f.engine, "sandbox `ENGINE`: gvisor, or qemu for a VM (default: from the template)")
+	engineFlag(c, &f.engine, "sandbox `ENGINE`: gvisor, qemu for a VM, or container for trusted work (default: from the template, project or cluster)")
 	config.DurationVar(fl, &f.timeout, "timeout", timeout, "kill the sandbox after this long; 0 means never")
 	command.CPUVar(fl, &f.cpu, "number of CPUs (default: from the template)")
 	fl.StringVar(&f.memory, "memory", "", "memory size, such as 1GiB (default: from the template)")
@@ -287,6 +305,9 @@ func (sc sandboxCommands) sandboxCreate() *cobra.Command {
 			s, err := cn.API.CreateSandbox(c.Context(), req)
 			if err != nil {
 				return cn.Check(err)
+			}
+			if s.Isolation == client.IsolationEmulatedVM {
+				sc.Notes("warning: sandbox " + s.ID + ": " + command.EmulationWarning)
 			}
 			sc.Notes(injectionWarnings(c.Context(), cn.API, &s, req.Egress.Headers)...)
 			return sc.Print(s, func(w io.Writer) { command.Row(w, s.ID) })

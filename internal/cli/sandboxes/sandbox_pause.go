@@ -158,6 +158,7 @@ func (sc sandboxCommands) sandboxSnapshot() *cobra.Command {
 
 func (sc sandboxCommands) sandboxFork() *cobra.Command {
 	var req client.ForkSandboxRequest
+	var files bool
 	var timeout time.Duration
 	c := &cobra.Command{
 		Use:   "fork ID",
@@ -178,6 +179,9 @@ func (sc sandboxCommands) sandboxFork() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if files {
+				req.Kind = keepFiles
+			}
 			forks, err := cn.API.ForkSandbox(c.Context(), args[0], req)
 			if err != nil {
 				return withProjectHint(c.Context(), cn, args[0], err)
@@ -186,6 +190,7 @@ func (sc sandboxCommands) sandboxFork() *cobra.Command {
 			return errors.Join(append(client.ForkErrors(forks), err)...)
 		},
 	}
+	c.Flags().BoolVar(&files, "files", false, "copy only the files; each copy boots from them")
 	c.Flags().IntVar(&req.Count, "count", 1, "create `N` copies, 1 to 100")
 	config.DurationVar(c.Flags(), &timeout, "timeout", 5*time.Minute, "kill each copy after this long; 0 means never")
 	return c

@@ -219,7 +219,7 @@ func (tc templateCommands) templateCreate() *cobra.Command {
 	return c
 }
 
-const templateEngineHelp = "`ENGINE` for the template's sandboxes: gvisor, or qemu for VMs (default: unchanged, or gvisor)"
+const templateEngineHelp = "`ENGINE` for the template's sandboxes: gvisor, qemu for VMs, or container for trusted work (default: unchanged, or from the project)"
 
 func bareFlag(c *cobra.Command, bare *bool) {
 	c.Flags().BoolVar(bare, "bare", false, "do not add sudo, CA certificates, git and other tools to an image that lacks them")

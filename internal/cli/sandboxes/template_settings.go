@@ -91,16 +91,17 @@ func (tc templateCommands) templateIdle() *cobra.Command {
 
 func (tc templateCommands) templateEngine() *cobra.Command {
 	return &cobra.Command{
-		Use:   "engine NAME gvisor|qemu",
+		Use:   "engine NAME gvisor|qemu|container|default",
 		Short: "Set the engine for a template's sandboxes",
 		Long: "Set the engine for a template's sandboxes.\n\n" +
-			"The qemu engine runs each sandbox in a Linux VM. Running sandboxes are not affected. An engine on a\n" +
-			"create request takes precedence.",
+			"The qemu engine runs each sandbox in a Linux VM, and container on the host's kernel. With default, the\n" +
+			"sandbox's project selects the engine. Running sandboxes are not affected. An engine on a create\n" +
+			"request takes precedence.",
 		Example:           "  cloister template engine app qemu",
-		Args:              command.Exactly(2, "a template and gvisor or qemu"),
+		Args:              command.Exactly(2, "a template and gvisor, qemu, container or default"),
 		ValidArgsFunction: tc.Complete(1, TemplateNames),
 		RunE: func(c *cobra.Command, args []string) error {
-			return tc.updateTemplate(c, args[0], client.UpdateTemplateRequest{Engine: &args[1]})
+			return tc.updateTemplate(c, args[0], client.UpdateTemplateRequest{Engine: command.EngineSetting(args[1])})
 		},
 	}
 }
@@ -122,7 +123,7 @@ func (tc templateCommands) templateSetEgress() *cobra.Command {
 // engineFlag adds the --engine flag.
 func engineFlag(c *cobra.Command, at *string, help string) {
 	c.Flags().StringVar(at, "engine", "", help)
-	_ = c.RegisterFlagCompletionFunc("engine", cobra.FixedCompletions([]string{"gvisor", "qemu"}, cobra.ShellCompDirectiveNoFileComp)) // the flag is defined above
+	_ = c.RegisterFlagCompletionFunc("engine", cobra.FixedCompletions(command.EngineNames(), cobra.ShellCompDirectiveNoFileComp)) // the flag is defined above
 }
 
 // oneOrTwoArgs requires one or two arguments.

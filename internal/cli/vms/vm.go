@@ -51,6 +51,9 @@ func (vc commands) create() *cobra.Command {
 			if err != nil {
 				return cn.Check(err)
 			}
+			if v.Accel == "tcg" {
+				vc.Notes("warning: VM " + v.Name + ": " + command.EmulationWarning)
+			}
 			if v.Password != "" && vc.Output == command.FormatTable {
 				_, _ = fmt.Fprintf(vc.Err, "user %s, password %s: shown only once; valid from the first boot if the image has cloud-init\n", v.User, v.Password)
 			}
@@ -153,6 +156,9 @@ func (vc commands) show() *cobra.Command {
 				command.Row(w, "image", command.OrDash(v.Image))
 				command.Row(w, "user", command.OrDash(v.User))
 				command.Row(w, "cpus", strconv.Itoa(v.CPUs)+map[string]string{"tcg": " (emulated and slow: the node has no KVM)"}[v.Accel])
+				if v.Accel == "tcg" {
+					command.Row(w, "warning", command.EmulationWarning)
+				}
 				command.Row(w, "memory", command.Size(v.MemoryBytes))
 				command.Row(w, "disk", command.Size(v.DiskBytes))
 				command.Row(w, "hardware", cmp.Or(v.Firmware, "bios")+", "+cmp.Or(v.Devices, "virtio")+map[bool]string{true: ", tpm"}[v.TPM])
