@@ -19,7 +19,7 @@ import (
 
 // bootContainers starts a node that has the container engine for the project evals.
 func (m *testHost) bootContainers() *node {
-	m.cfg.Projects, m.cfg.Engines = types.Dedication{"evals"}, []engine.Caps{{Name: types.EngineContainer.NodeCapability()}}
+	m.cfg.Projects = types.Dedication{"evals"}
 	m.engine = func(engine.Engine) engine.Engine { return fake.Salvaging{Engine: fake.New(m.host)} }
 	return m.boot()
 }
@@ -263,31 +263,38 @@ func TestDedicatedNodeRejectsOtherProjects(t *testing.T) {
 	})
 }
 
-func TestContainerProjectsCannotChangeUnderSandboxes(t *testing.T) {
+func TestDedicatedNodeFetchesNoCheckpointOfAnotherProject(t *testing.T) {
+	bubbles(t, func(m, other *testHost) {
+		other.cfg.Projects = types.Dedication{"evals"}
+		n, to, w := pair(m, other, 1<<10)
+		err := to.tryCreate(inEvals, func(r *agentv1.CreateRequest) { r.ImageDigest, r.CheckpointId, r.Peers = w.image, "snap-1", w.add(n) })
+		if err == nil || !strings.Contains(err.Error(), "is dedicated to other projects") || len(to.saves.List()) > 0 {
+			m.t.Errorf("got %v and the checkpoints %v", err, to.saves.List())
+		}
+	})
+}
+
+func TestNodeWithDataOfOtherProjectsCannotBeDedicated(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		n := m.boot()
 		if err := n.tryCreate(inContainer); !errors.Is(err, errdefs.ErrUnsupported) {
 			m.t.Errorf("container without the setting: got %v, want ErrUnsupported", err)
 		}
-		rejected := func(projects types.Dedication) {
-			m.t.Helper()
+		id := n.create()
+		_, err := n.save(id, "snapshot", kindFiles)
+		m.check(err)
+		for _, what := range []string{"sandbox", "checkpoint"} {
 			n.down()
-			m.cfg.Projects, m.cfg.Engines = projects, nil
+			m.cfg.Projects = types.Dedication{"evals"}
 			n = m.load()
-			if err := n.Recover(m.t.Context()); !errors.Is(err, errdefs.ErrConflict) {
-				m.t.Errorf("start with %v: got %v, want ErrConflict", projects, err)
+			if err := n.Recover(m.t.Context()); !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), "has its "+what) {
+				m.t.Errorf("start with another project's %s: got %v, want ErrConflict", what, err)
 			}
 			n.down()
+			m.cfg.Projects = nil
+			n = m.boot()
+			_ = n.kill(id) // it is gone the second time
 		}
-		id := n.create()
-		rejected(types.Dedication{"evals"})
-		m.cfg.Projects = nil
-		n = m.boot()
-		m.check(n.kill(id))
-		n.down()
-		n = m.bootContainers()
-		n.create(inContainer)
-		rejected(nil)
 	})
 }
 

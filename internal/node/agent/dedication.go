@@ -1,13 +1,10 @@
 package agent
 
 import (
-	"cmp"
 	"context"
-	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -84,21 +81,17 @@ func (a *Agent) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) (*
 
 // checkDedication returns ErrConflict if a change of container-projects would put containers beside the data of other projects.
 func (a *Agent) checkDedication(ctx context.Context, records []journal.Record) error {
+	if len(a.cfg.Projects) == 0 {
+		return nil
+	}
 	for i := range records {
 		r := &records[i]
 		if r.Warm || r.BuildID != "" || r.State.Ended() {
 			continue
 		}
-		if r.Engine.SharesKernel() && r.State != types.StatePaused && !a.cfg.hasEngine(r.Engine) {
-			return errdefs.Conflictf("sandbox %s uses the engine %s, which is off (%s): enable it again, and kill or drain its sandboxes before you disable it",
-				r.ID, r.Engine, cmp.Or(a.cfg.MissingEngines[r.Engine.NodeCapability()], "container-projects is empty"))
-		}
 		if err := a.CheckStored("sandbox "+string(r.ID), r.Project); err != nil {
 			return err
 		}
-	}
-	if len(a.cfg.Projects) == 0 {
-		return nil
 	}
 	for _, m := range a.saves.List() {
 		if a.checkCheckpoint(&m) != nil {
@@ -121,8 +114,4 @@ func (rg *registry) CheckStored(what string, p types.Project) error {
 	}
 	return errdefs.Conflictf("container-projects omits project %s, but this node has its %s: add the project if it is trusted; otherwise start with "+
 		"the previous setting, drain and remove the node, run `cloister reset` on it, and join it again", p, what)
-}
-
-func (c *Config) hasEngine(e types.Engine) bool {
-	return slices.ContainsFunc(c.Engines, func(caps engine.Caps) bool { return caps.Name == e.NodeCapability() })
 }

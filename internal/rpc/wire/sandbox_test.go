@@ -56,6 +56,8 @@ func TestSandboxOverTheWire(t *testing.T) {
 	for _, state := range types.States() {
 		s := full[types.Sandbox](t)
 		s.ID, s.State, s.AutoPauseKind, s.PausedKind = "abc", state, types.CheckpointFiles, types.CheckpointMemory
+		s.RecoveryPoint.Kind = types.CheckpointFiles
+		s.Emulated = false // the server derives it from the node
 		got, err := SandboxFromWire(s.NodeID, SandboxToWire(&s))
 		if diff := cmp.Diff(s, got); err != nil || diff != "" {
 			t.Errorf("%s: %v (-want +got):\n%s", state, err, diff)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
@@ -183,6 +184,40 @@ func TestContainerSavesOnlyFiles(t *testing.T) {
 	}
 	if box, err := c.Sandboxes.Pause(c.evals(), c.create(onEngine("gvisor")).ID, ""); err != nil || box.PausedKind != types.CheckpointMemory {
 		t.Errorf("gVisor in the same project: got %s, %v", box.PausedKind, err)
+	}
+}
+
+func TestContainerMountsOnlyLocalVolumes(t *testing.T) {
+	c := newContainerCluster(t, func(cfg *server.Config) {
+		cfg.StorageClasses = []types.StorageClass{{Name: "nfs", Driver: types.StorageNFS, Parameters: map[string]string{"server": "nfs.test", "path": "/data"}}}
+	})
+	c.Cluster.Cluster.Nodes.Remove(c.Node.ID)
+	for class, want := range map[string]error{"local": nil, "nfs": errdefs.ErrUnsupported} {
+		if _, err := c.Volumes.Create(c.evals(), volumes.Request{Name: class, Class: class}); err != nil {
+			t.Fatal(err)
+		}
+		req := sandboxes.CreateRequest{Timeout: time.Hour, Volumes: []volumes.MountRequest{{Volume: class, Path: "/data"}}}
+		if _, err := c.Sandboxes.Create(c.evals(), req); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", class, err, want)
+		}
+	}
+}
+
+func TestEnginesInTheAPI(t *testing.T) {
+	c := newContainerCluster(t, nil)
+	url, key := c.Serve(t)
+	admin, tenant := client.New(url, key), client.New(url, c.KeyIn(t, "evals", types.KeyAdmin))
+	if _, err := admin.UpdateProject(t.Context(), "evals", client.UpdateProjectRequest{Engine: new("xen")}); err == nil {
+		t.Error("an unknown engine was accepted")
+	}
+	p, err := admin.UpdateProject(t.Context(), "evals", client.UpdateProjectRequest{ConvertSaves: new(true)})
+	if err != nil || p.Engine != "container" || !p.ConvertSaves {
+		t.Errorf("got %+v, %v", p, err)
+	}
+	for api, want := range map[*client.Client]string{admin: "gvisor", tenant: "container"} {
+		if box, err := api.CreateSandbox(t.Context(), client.CreateSandboxRequest{}); err != nil || box.Isolation != want {
+			t.Errorf("got the isolation %q, %v; want %s", box.Isolation, err, want)
+		}
 	}
 }
 
