@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -106,6 +107,8 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	d.minor, _ = strconv.Atoi(m[1]) // one digit
 	d.add(4, cfg.ChosenOverlay() != "", Loss{Kind: "setting", Name: "overlay-range", Effect: "returns to the default, unless you set it to " + cfg.OverlayRange})
 	d.add(4, cfg.ApproveServers, Loss{Kind: "setting", Name: "approve-servers", Effect: "is unknown, so new servers need no approval"})
+	d.add(4, cfg.RequireKVM, Loss{Kind: "setting", Name: "require-kvm", Effect: "is unknown, so VMs may be emulated"})
+	d.add(4, cmp.Or(cfg.DefaultEngine, "gvisor") != "gvisor", Loss{Kind: "setting", Name: "default-engine", Effect: "is unknown, so new sandboxes run on gVisor"})
 	if err := local(cfg.DataDir, rotatedPath).call(ctx, http.MethodGet, nil, nil, &d.rotated); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
 		return nil, fmt.Errorf("check the downgrade: %w", err)
 	}
@@ -144,10 +147,12 @@ func (d *downgrade) checkRules(ctx context.Context) error {
 	projects, projectsErr := d.api.ListProjects(ctx)
 	for _, p := range projects {
 		d.add(2, p.Name != "default", Loss{"project", p.Name, p.Name, "becomes visible to the keys of the project default"})
+		d.add(4, p.Engine != "", Loss{"project", p.Name, p.Name, "loses its default engine"})
 		d.add(3, p.EgressCeiling != nil, Loss{"project", p.Name, p.Name, "loses its ceiling, so its VMs, builds and new sandboxes get internet access"})
 	}
 	templates, templatesErr := d.api.ListTemplates(ctx)
 	for _, t := range templates {
+		d.add(4, t.Engine == string(types.EngineContainer), Loss{"template", t.Project, t.ID, "cannot start sandboxes until it has another engine and is rebuilt"})
 		d.add(3, restricts(t.Egress), Loss{"template", t.Project, t.ID, "gives new sandboxes internet access"})
 	}
 	workshops, err := d.api.ListWorkshops(ctx)
@@ -168,6 +173,7 @@ func (d *downgrade) checkSandboxes(ctx context.Context) error {
 		}
 		interval, _ := types.ParseCheckpointInterval(s.Metadata[types.KeyCheckpointEvery]) // the server has validated it
 		d.add(4, interval > 0, Loss{"sandbox", s.Project, s.ID, "gets no recovery points"})
+		d.add(4, s.Engine == string(types.EngineContainer), Loss{"sandbox", s.Project, s.ID, "cannot run, because it is a container"})
 		rules := &s.Egress
 		d.add(4, d.rotated[s.ID], Loss{"sandbox", s.Project, s.ID, "accepts its first tokens again"})
 		d.add(4, s.NetworkAddress != "" && s.State == "running", Loss{"sandbox", s.Project, s.ID, "may be unreachable until it is paused and resumed, because it is in a network"})
