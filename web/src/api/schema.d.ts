@@ -3443,7 +3443,7 @@ export interface components {
              * @description The engine that runs its sandboxes. If omitted, the template's current engine is used.
              * @enum {string}
              */
-            engine?: "gvisor" | "qemu";
+            engine?: "gvisor" | "qemu" | "container";
             /** @description Ignore the step cache. */
             force?: boolean;
             /** @description Template name or ID, with an optional tag. */
@@ -3996,6 +3996,12 @@ export interface components {
             /** @default 1 */
             count?: number;
             /**
+             * @description What the forks get. With files, each one boots.
+             * @default memory
+             * @enum {string}
+             */
+            kind?: "memory" | "files";
+            /**
              * Format: int64
              * @description -1 for no timeout.
              * @default 300
@@ -4223,6 +4229,8 @@ export interface components {
             capacity: components["schemas"]["Resources"];
             /** @description How far the node's clock is ahead of the server's; negative if it is behind. Absent if the skew is harmless. */
             clock_ahead_seconds?: number;
+            /** @description The projects that may use its container engine. If there are any, it serves no other project. */
+            container_projects?: string[];
             cordon_reason?: string;
             /** @description The node gets no new sandboxes, regardless of its state. */
             cordoned: boolean;
@@ -4365,6 +4373,8 @@ export interface components {
         Project: {
             /** @description The default interval between the recovery points of its sandboxes. */
             checkpoint_every?: string;
+            /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. */
+            convert_saves?: boolean;
             /**
              * Format: date-time
              * @description Absent for the built-in project `default`.
@@ -4374,6 +4384,11 @@ export interface components {
             created_by?: string;
             description?: string;
             egress_ceiling?: components["schemas"]["EgressCeiling"];
+            /**
+             * @description The default engine of its sandboxes and builds. Absent for the cluster's.
+             * @enum {string}
+             */
+            engine?: "gvisor" | "qemu" | "container";
             images: number;
             keys: number;
             name: string;
@@ -4637,10 +4652,10 @@ export interface components {
             /** Format: date-time */
             ended_at?: string;
             /**
-             * @description The engine that runs it. Default: gvisor. With qemu, it runs in a Linux VM.
+             * @description The engine that runs it. Absent for gvisor.
              * @enum {string}
              */
-            engine?: "gvisor" | "qemu";
+            engine?: "gvisor" | "qemu" | "container";
             /**
              * Format: int64
              * @description Increases by one with each change.
@@ -4651,6 +4666,11 @@ export interface components {
             idle_timeout?: boolean;
             /** @description The shutdown or the failure of its host has paused it, and the server will resume it. */
             interrupted?: boolean;
+            /**
+             * @description The boundary between it and its host. An emulated VM is slow and is no security boundary. A container shares the host's kernel.
+             * @enum {string}
+             */
+            isolation?: "gvisor" | "vm" | "emulated-vm" | "container";
             metadata?: {
                 [key: string]: string;
             };
@@ -5025,10 +5045,10 @@ export interface components {
             /** @description The outbound rules of its builds, and of its sandboxes that request none. */
             egress?: components["schemas"]["EgressLists"];
             /**
-             * @description The engine that runs its sandboxes. Default: gvisor. With qemu, each runs in a Linux VM.
+             * @description The engine that runs its sandboxes. Absent if their project selects it.
              * @enum {string}
              */
-            engine?: "gvisor" | "qemu";
+            engine?: "gvisor" | "qemu" | "container";
             id: string;
             /** @description The timeouts of its sandboxes count from their last activity. */
             idle_timeout?: boolean;
@@ -5160,6 +5180,13 @@ export interface components {
         UpdateProject: {
             /** @description The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none. */
             checkpoint_every?: string;
+            /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected. */
+            convert_saves?: boolean;
+            /**
+             * @description The default engine of its new sandboxes and builds. Empty for the cluster's.
+             * @enum {string}
+             */
+            engine?: "gvisor" | "qemu" | "container" | "";
             quota: components["schemas"]["SetQuota"];
         };
         /** @description Changes to a template. Omitted fields are unchanged. */
@@ -5169,10 +5196,10 @@ export interface components {
             /** @description The default outbound rules. Empty lists remove them. */
             egress?: components["schemas"]["EgressLists"];
             /**
-             * @description The engine that runs its sandboxes. With qemu, each runs in a Linux VM.
+             * @description The engine that runs its sandboxes. Empty for that of their project.
              * @enum {string}
              */
-            engine?: "gvisor" | "qemu";
+            engine?: "gvisor" | "qemu" | "container" | "";
             /** @description The timeouts of its sandboxes count from their last activity. */
             idle_timeout?: boolean;
             /** @description Node preferences, as SELECTOR*WEIGHT;... */

@@ -20,6 +20,7 @@ import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { kill, killAll, pause, pauseAll, resume, resumeAll } from './sandbox/actions'
+import { Engine } from './sandbox/engine'
 
 const NewSandbox = lazy(() => import('./sandbox/new'))
 
@@ -156,6 +157,7 @@ function useColumns(): Column<Sandbox>[] {
     },
     ...(every ? [{ name: t.sandboxes.project, width: '10%', cell: (row: Sandbox) => row.project ?? 'default' }] : []),
     { name: t.sandboxes.node, width: '11%', phone: 'hide' as const, cell: row => name(row.node_id) },
+    { name: t.sandboxes.engine, width: '124px', phone: 'hide' as const, cell: row => <Engine of={row} /> },
     { name: t.sandboxes.metadata, phone: 'hide' as const, cell: row => <Labels of={row.metadata} own /> },
     { name: t.sandboxes.cpu, width: '68px', number: true, phone: 'hide' as const, cell: row => cores(row.resources.milli_cpu) },
     {

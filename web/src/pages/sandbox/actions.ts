@@ -4,6 +4,7 @@ import { confirmAction } from '../../parts/confirm'
 import { shell } from '../../parts/format'
 import { runBulk } from '../../parts/many'
 import { t } from '../../text'
+import { bestKind, kindFlag } from './engine'
 
 type Sandbox = Schema<'Sandbox'>
 
@@ -12,10 +13,10 @@ const kinds = ['sandboxes', 'status']
 
 export const pause = (sandbox: Sandbox) =>
   act({
-    done: t.sandboxes.paused(sandbox.id),
-    command: shell`cloister sandbox pause ${sandbox.id}`,
+    done: (bestKind(sandbox) === 'files' ? t.sandboxes.pausedFiles : t.sandboxes.paused)(sandbox.id),
+    command: shell`cloister sandbox pause ${sandbox.id}` + kindFlag(sandbox),
     kinds,
-    run: () => unwrap(api.POST('/v1/sandboxes/{id}/pause', { ...at(sandbox), body: {} })),
+    run: () => unwrap(api.POST('/v1/sandboxes/{id}/pause', { ...at(sandbox), body: { kind: bestKind(sandbox) } })),
   })
 
 export const resume = (sandbox: Sandbox) =>
@@ -43,7 +44,7 @@ export const pauseAll = (all: Sandbox[]) =>
     done: t.sandboxes.pausedAll,
     command: `cloister sandbox pause ${ids(all)}`,
     kinds,
-    run: (item, signal) => unwrap(api.POST('/v1/sandboxes/{id}/pause', { ...at(item), body: {}, signal })),
+    run: (item, signal) => unwrap(api.POST('/v1/sandboxes/{id}/pause', { ...at(item), body: { kind: bestKind(item) }, signal })),
   })
 
 export const resumeAll = (all: Sandbox[]) =>

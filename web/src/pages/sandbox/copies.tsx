@@ -7,13 +7,14 @@ import { Dialog } from '../../parts/dialog'
 import { quote, shell } from '../../parts/format'
 import { plainName } from '../../parts/input'
 import { t } from '../../text'
+import { bestKind, kindFlag } from './engine'
 
 type Props = { sandbox: Schema<'Sandbox'>; close: () => void }
 
 export function SnapshotDialog({ sandbox, close }: Props) {
   const [typed, setTyped] = useState('')
   const name = plainName(typed)
-  const [kind, setKind] = useState<'memory' | 'files'>('memory')
+  const [kind, setKind] = useState<'memory' | 'files'>(bestKind(sandbox))
   const command = `${shell`cloister sandbox snapshot ${sandbox.id}`}${name ? ` --name ${quote(name)}` : ''}${kind === 'files' ? ' --files' : ''}`
   const submit = async () => {
     const body = { name: name || undefined, kind }
@@ -41,7 +42,11 @@ export function SnapshotDialog({ sandbox, close }: Props) {
         label={t.sandboxes.kind}
         value={kind}
         onChange={event => setKind(event.currentTarget.value as typeof kind)}
-        data={Object.entries(t.sandboxes.kinds).map(([value, label]) => ({ value, label }))}
+        data={Object.entries(t.sandboxes.kinds).map(([value, label]) => ({
+          value,
+          label,
+          disabled: value === 'memory' && bestKind(sandbox) === 'files',
+        }))}
       />
     </Dialog>
   )
@@ -50,9 +55,9 @@ export function SnapshotDialog({ sandbox, close }: Props) {
 export function ForkDialog({ sandbox, close }: Props) {
   const navigate = useNavigate()
   const [count, setCount] = useState(1)
-  const command = `${shell`cloister sandbox fork ${sandbox.id}`}${count > 1 ? ` --count ${count}` : ''} --timeout 1h`
+  const command = `${shell`cloister sandbox fork ${sandbox.id}`}${count > 1 ? ` --count ${count}` : ''} --timeout 1h${kindFlag(sandbox)}`
   const submit = async () => {
-    const body = { count, timeout_seconds: 3600 }
+    const body = { count, timeout_seconds: 3600, kind: bestKind(sandbox) } as const
     const created = await unwrap(
       api.POST('/v1/sandboxes/{id}/fork', { params: { path: { id: sandbox.id } }, body, ...forProject(sandbox) }),
     )

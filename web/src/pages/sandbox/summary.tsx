@@ -7,6 +7,7 @@ import { Command, Copied } from '../../parts/copy'
 import { cores, known, shell, size } from '../../parts/format'
 import { Facts, Labels, Panel } from '../../parts/page'
 import { t } from '../../text'
+import { Engine, isolationOf } from './engine'
 import { Ports } from './ports'
 
 type Sandbox = Schema<'Sandbox'>
@@ -33,6 +34,8 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
                 sandbox.node_id
               ),
             ],
+            [text.engine, <Engine key="engine" of={sandbox} />],
+            [text.isolation, isolationOf(sandbox)],
             [text.project, sandbox.project],
             [text.started, <RelativeTime key="started" at={sandbox.started_at} />],
             [

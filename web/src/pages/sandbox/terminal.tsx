@@ -8,7 +8,10 @@ import { resume } from './actions'
 export default function SandboxTerminal({ id, sandbox }: { id: string; sandbox: Schema<'Sandbox'> }) {
   if (sandbox.state === 'paused')
     return (
-      <Empty title={t.sandboxes.pausedTitle} hint={t.sandboxes.pausedHint}>
+      <Empty
+        title={t.sandboxes.pausedTitle}
+        hint={sandbox.paused_kind === 'files' ? t.sandboxes.pausedFilesHint : t.sandboxes.pausedHint}
+      >
         <Button onClick={() => void resume(sandbox)}>{t.sandboxes.resume}</Button>
       </Empty>
     )

@@ -13,7 +13,7 @@ export const vms = {
   createdAt: 'Created',
   accel: 'Acceleration',
   kvm: 'KVM',
-  tcg: 'None: the node has no KVM, so the VM is emulated and much slower',
+  tcg: 'None: the node has no KVM, so the VM is emulated, much slower and no security boundary',
   none: 'No virtual machines yet',
   noneHint: 'A VM has its own kernel and a persistent disk.',
   noImage: 'You need a disk image to create a VM. Add one first.',
