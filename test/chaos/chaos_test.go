@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -25,12 +26,14 @@ func setting[T any](t *testing.T, name string, usual T, parse func(string) (T, e
 }
 
 // TestChaos injects faults into a cluster with CHAOS_SERVERS servers, by default one.
-func TestChaos(t *testing.T) { runChaos(t, setting(t, "CHAOS_SERVERS", 1, strconv.Atoi)) }
+func TestChaos(t *testing.T) { runChaos(t, setting(t, "CHAOS_SERVERS", 1, strconv.Atoi), "gvisor") }
 
-func TestChaosWithThreeServers(t *testing.T) { runChaos(t, 3) }
+func TestChaosWithThreeServers(t *testing.T) { runChaos(t, 3, "gvisor") }
+
+func TestChaosOfContainers(t *testing.T) { runChaos(t, 1, "container") }
 
 // runChaos injects faults for CHAOS_TIME. CHAOS_SEED repeats the plan of a run. CHAOS_LOG names a file for the timeline.
-func runChaos(t *testing.T, servers int) {
+func runChaos(t *testing.T, servers int, engine string) {
 	t.Helper()
 	seed := harness.Seed(t, "CHAOS_SEED")
 	setup := Setup{Total: setting(t, "CHAOS_TIME", time.Minute, time.ParseDuration), Nodes: 3, Servers: servers, Slots: 12, Clock: canSkew}
@@ -39,10 +42,17 @@ func runChaos(t *testing.T, servers int) {
 	}
 	t.Logf("CHAOS_TIME=%s", setup.Total)
 	const poolMax = 2
-	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, AllInOne: servers > 1, Disk: "2G", Flags: []string{
+	flags := []string{
 		"--node-heartbeat", "500ms", "--node-down-after", "3s", "--pool-min", "1", "--pool-max", strconv.Itoa(poolMax),
 		"--reserved-disk", "64MiB", "--sandbox-disk", "256MiB",
-	}})
+	}
+	if engine == "container" {
+		flags = append(flags, harness.ContainerFlags()...)
+	}
+	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, AllInOne: servers > 1, Disk: "2G", Flags: flags})
+	if _, err := c.Client().UpdateProject(t.Context(), "default", client.UpdateProjectRequest{Engine: &engine, ConvertSaves: new(true)}); err != nil {
+		t.Fatal(err)
+	}
 	for i := 1; i < servers; i++ {
 		c.AddServer(ServerName(i))
 	}

@@ -139,9 +139,15 @@ func cmdline(pid string) string {
 }
 
 // sentries returns the PIDs of the sentries by host name and sandbox ID. It skips prestarted sentries, and the children of a sentry, which
-// have its arguments until they exec.
+// have its arguments until they exec. A container's first process counts as its sentry.
 func sentries(machines []*harness.Machine) map[string]map[string][]int {
 	out := make(map[string]map[string][]int, len(machines))
+	for _, m := range machines {
+		out[m.Name] = make(map[string][]int)
+		for id, pid := range m.Containers() {
+			out[m.Name][id] = []int{pid}
+		}
+	}
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return out
@@ -160,9 +166,6 @@ func sentries(machines []*harness.Machine) map[string]map[string][]int {
 			p, ok := alive(pid)
 			if !found || !ok || strings.HasPrefix(cmdline(p.parent), "runsc-sandbox\x00") {
 				continue
-			}
-			if out[m.Name] == nil {
-				out[m.Name] = make(map[string][]int)
 			}
 			id, _, _ := strings.Cut(rest, "\x00")
 			if strings.HasPrefix(id, "parked-") {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -213,6 +214,7 @@ func end(tb testing.TB, dir string) {
 			return
 		}
 		killAll(left, syscall.SIGKILL)
+		thawContainers(dir)
 		select {
 		case <-tick.C:
 		case <-deadline.C:
@@ -358,7 +360,7 @@ func processesOf(dir string) []int {
 	if err != nil {
 		return nil
 	}
-	var pids []int
+	pids := slices.Collect(maps.Values(containersOf(dir))) // which have neither
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
 		if err != nil || pid == os.Getpid() {

@@ -129,7 +129,7 @@ func clusterParts() []part {
 		{
 			tier: tierFull, paths: []string{"test/hosts", "test/chaos"}, weight: twoCPUs, timeout: 30 * time.Minute,
 			tests: []string{
-				"TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
+				"TestChaosOfContainers", "TestChaosWithThreeServers", "TestFailoverWithOtherFeatures", "TestFiveServers", "TestLeaderWithAStalledDisk", "TestCARotationWithFailover",
 				"TestTermsLeakNothing", "TestServersWithChangingAddresses", "TestJoinerThatDies", "TestRecoverOnALearner", "TestLeaderWithAClosedPort",
 				"TestBackupsOfThreeServers", "TestWokenLeaderDropsAbandonedWrites", "TestLostQuorum", "TestDroppedServersFormNoCluster",
 				"TestServersJoinAndLeave", "TestLaunchedServers", "TestLaunchedClusterGrows", "TestNoRequestFailsInAHandover", "TestRemovedServer",

@@ -21,6 +21,16 @@ const page = "docs/reference/linux-differences.md"
 
 func TestDifferencesOfGVisor(t *testing.T) { testDifferences(t, "gvisor", "gVisor") }
 
+// TestDifferencesOfContainers does not pause the sandbox, which a container's processes do not survive.
+func TestDifferencesOfContainers(t *testing.T) {
+	harness.NeedRoot(t)
+	tree := harness.Tree(t, "../../linuxprobe")
+	s := newSandbox(t, tree, "container", harness.ContainerFlags()...)
+	out := s.run("linuxprobe all; : >resumed; linuxprobe hold; :")
+	got := parse(t, strings.ReplaceAll(out, `FAILED (exit status 2) "panic: operation not permitted`, "denied ")) // the probes that mount
+	compare(t, "without", got, onHost(t, tree), listedIn(t, "Containers", s.run("uname -r")))
+}
+
 func TestDifferencesOfQEMU(t *testing.T) {
 	testDifferences(t, "qemu", "VM sandboxes", "--kernel-dir", emulator.Package(t, "amd64", "linux-image-cloud-amd64"))
 }
@@ -42,13 +52,18 @@ func testDifferences(t *testing.T, engine, section string, flags ...string) {
 	s.pauseAndResume()
 	across := s.run(": >resumed; until [ -e finished ]; do sleep 0.1; done; cat log")
 	for when, got := range map[string]map[string]string{"before": parse(t, before+across), "after": parse(t, s.run("linuxprobe all")+across)} {
-		for _, name := range slices.Sorted(maps.Keys(want)) {
-			switch known := slices.Contains(listed, name); {
-			case got[name] != want[name] && !known:
-				t.Errorf("%s differs %s a pause: fix it, or list it in %s\nhost:    %s\nsandbox: %s", name, when, page, want[name], got[name])
-			case got[name] == want[name] && known:
-				t.Errorf("%s does not differ %s a pause: remove it from %s", name, when, page)
-			}
+		compare(t, when, got, want, listed)
+	}
+}
+
+func compare(t *testing.T, when string, got, want map[string]string, listed []string) {
+	t.Helper()
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		switch known := slices.Contains(listed, name); {
+		case got[name] != want[name] && !known:
+			t.Errorf("%s differs %s a pause: fix it, or list it in %s\nhost:    %s\nsandbox: %s", name, when, page, want[name], got[name])
+		case got[name] == want[name] && known:
+			t.Errorf("%s does not differ %s a pause: remove it from %s", name, when, page)
 		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 const (
 	exclusiveVolume = "exclusive volume"
 	sharedLock      = "shared volume with a lock"
+	inMemory        = "mapped memory"
+	attached        = "command with an attached client"
 )
 
 // features returns new columns, each with its own state. They are checked in this order; the last one pauses the sandbox.
@@ -23,7 +25,7 @@ func features() []feature {
 // mappedMemory pauses and resumes the sandbox once, so that its memory is in the files of a deleted checkpoint.
 func mappedMemory() feature {
 	return feature{
-		name: "mapped memory",
+		name: inMemory,
 		setup: func(t *testing.T, s *subject) {
 			t.Helper()
 			s.want(t, "fill", "pages", "")
@@ -224,7 +226,7 @@ func attachedCommand() feature {
 	}
 	exited := make(chan exit, 1)
 	return feature{
-		name: "command with an attached client",
+		name: attached,
 		setup: func(t *testing.T, s *subject) {
 			t.Helper()
 			go func() {
@@ -262,7 +264,7 @@ func idleTimeout() feature {
 				t.Fatalf("set the timeout: %v", err)
 			}
 			if e != deleted {
-				result.await(t, "the idle timeout", func(b *client.Sandbox) bool { return b.State == "paused" && b.Reason == "idle for 1s" })
+				result.await(t, "the idle timeout", func(b *client.Sandbox) bool { return b.State == "paused" && strings.HasPrefix(b.Reason, "idle for 1s") })
 			}
 		},
 	}

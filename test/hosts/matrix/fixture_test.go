@@ -31,13 +31,15 @@ type fixture struct {
 	key        string
 	remotePeer *subject
 	names      int
+	// template, if set, replaces base and starts the probe.
+	template string
 }
 
-func newFixture(t *testing.T) *fixture {
+func newFixture(t *testing.T, more ...string) *fixture {
 	t.Helper()
 	secure, caFile := newHTTPSServer(t)
 	flags := []string{"--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr, "--egress-ca-file", caFile}
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: flags})
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: append(flags, more...)})
 	f := &fixture{cluster: c, internet: newInternet(t, c, secure), api: c.Client().WithProject(project), http: c.Server.HTTP()}
 	t.Cleanup(f.http.CloseIdleConnections)
 	_, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
@@ -166,6 +168,10 @@ func (f *fixture) start(t *testing.T, r createRequest) *subject {
 
 func (s *subject) startProbe(t *testing.T) {
 	t.Helper()
+	if s.template != "" {
+		s.eventually(t, "ok", "", "ok")
+		return
+	}
 	if out, code := s.cluster.Server.CLI(t.Context(), "--project", project, "sandbox", "exec", "-u", "root", s.ID, "/bin/probe >/tmp/probe.log 2>&1 &"); code != 0 {
 		t.Fatalf("start the probe: exit code %d, %s", code, out)
 	}
@@ -185,6 +191,9 @@ func (f *fixture) connect(t *testing.T, id string) (*subject, error) {
 
 func (f *fixture) create(t *testing.T, r createRequest) (*subject, error) {
 	t.Helper()
+	if f.template != "" && r.TemplateID == "base" {
+		r.TemplateID = f.template
+	}
 	return f.open(t, "/sandboxes", r)
 }
 

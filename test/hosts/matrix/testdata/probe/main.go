@@ -32,6 +32,7 @@ func main() {
 		}
 		return
 	}
+	connection.Store("closed")
 	for name, f := range map[string]func(arg string) (any, error){
 		"ok":         func(string) (any, error) { return "ok", nil },
 		"create":     createFiles,
