@@ -29,6 +29,8 @@ contents:
 
 # debootstrap builds the `base` template when no registry is reachable. xfsprogs formats the storage image, which gives ext4 hosts reflinks.
 recommends: [debootstrap, xfsprogs]
+# runc runs the container engine.
+suggests: [runc]
 
 overrides:
   deb:
