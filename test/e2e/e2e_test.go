@@ -24,16 +24,7 @@ var olderFiles = []string{"commands", "files", "pause", "sandbox"}
 // TestSDK runs every file in sdk/ against one daemon, with Node's test runner and the newest SDK. Some files also run with an older SDK.
 func TestSDK(t *testing.T) {
 	t.Parallel()
-	d := harness.Start(t, harness.Debian, "--pool-min", "1", "--pool-max", "8", "--outbound-hosts", "127.0.0.1,localhost") // filling pools for templates that live for seconds would take most of the time
-	d.SetCPUWeight(5)
-	createSmallTemplate(t, d)
-	here := filepath.Join(harness.Root(), "test", "e2e")
-	harness.InstallPackages(t, here)
-	key, err := d.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "sdk", Role: "sandboxes"}) // the least privileged role that suffices
-	if err != nil {
-		t.Fatal(err)
-	}
-	env := slices.Concat(d.Env(), registries(t), []string{"E2B_API_KEY=" + key.Secret})
+	_, here, env := startForSDK(t)
 	files, err := filepath.Glob(filepath.Join(here, "sdk", "*.test.mjs"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no test files: %v", err)
@@ -51,6 +42,36 @@ func TestSDK(t *testing.T) {
 		file := filepath.Join("sdk", name+".test.mjs")
 		run(name+" with the older client", "--import", olderClient, file)
 	}
+}
+
+// TestSDKOnContainers runs the files that need no saved memory in a project whose engine is container.
+func TestSDKOnContainers(t *testing.T) {
+	d, here, env := startForSDK(t, harness.ContainerFlags()...)
+	if _, err := d.Client().UpdateProject(t.Context(), "default", client.UpdateProjectRequest{Engine: new("container"), ConvertSaves: new(true)}); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"commands", "files", "interpreter", "network", "sandbox", "secret", "services", "shell", "volume"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runNode(t, here, env, filepath.Join("sdk", name+".test.mjs"))
+		})
+	}
+}
+
+// startForSDK starts a daemon, and returns the directory and the environment for Node.js.
+func startForSDK(t *testing.T, flags ...string) (d *harness.Daemon, here string, env []string) {
+	t.Helper()
+	flags = append(flags, harness.Debian, "--pool-min", "1", "--pool-max", "8", "--outbound-hosts", "127.0.0.1,localhost") // filling pools for templates that live for seconds would take most of the time
+	d = harness.Start(t, flags...)
+	d.SetCPUWeight(5)
+	createSmallTemplate(t, d)
+	here = filepath.Join(harness.Root(), "test", "e2e")
+	harness.InstallPackages(t, here)
+	key, err := d.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "sdk", Role: "sandboxes"}) // the least privileged role that suffices
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d, here, slices.Concat(d.Env(), registries(t), []string{"E2B_API_KEY=" + key.Secret})
 }
 
 // createSmallTemplate creates the template `small`. A build copies and hashes its parent's image, so builds that do not need Debian use it.

@@ -115,6 +115,7 @@ func sdkParts() []part {
 			tier: tierSlow, paths: []string{"test/e2e/environment_*"}, weight: oneCPU, timeout: 25 * time.Minute,
 			inputs: []string{"internal/daemon/bootstrap.go", "internal/image", "internal/node/builder", "internal/server/templates", "test/e2e/environment*"},
 		},
+		{tier: tierFull, paths: []string{"test/e2e"}, tests: []string{"TestSDKOnContainers"}, weight: twoCPUs, timeout: 20 * time.Minute},
 		{tier: tierFull, paths: []string{"test/e2e/builtin_*"}, weight: twoCPUs, timeout: 90 * time.Minute},
 	}
 }

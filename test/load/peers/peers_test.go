@@ -59,9 +59,9 @@ func BenchmarkPeers(b *testing.B) {
 		medians[p.name] = float64(p.took[len(p.took)/2]) / float64(time.Millisecond)
 		b.ReportMetric(medians[p.name], p.name+"-p50-ms")
 	}
-	for _, own := range []string{"pool", "cold"} {
+	for _, own := range []string{"pool", "cold", "container-pool", "container-cold"} {
 		for _, other := range []string{"runsc", "runc", "podman"} {
-			if medians[other] > 0 {
+			if medians[own] > 0 && medians[other] > 0 {
 				b.ReportMetric(medians[own]/medians[other], own+"/"+other)
 			}
 		}
@@ -72,7 +72,16 @@ func BenchmarkPeers(b *testing.B) {
 // daemonOn starts a daemon whose default template is the given directory.
 func daemonOn(b *testing.B, tree string) *harness.Daemon {
 	b.Helper()
-	return harness.Start(b, "--log-level", "info", "--base-sources", "dir:"+tree)
+	flags := []string{"--log-level", "info", "--base-sources", "dir:" + tree}
+	if hasRunc() {
+		flags = append(flags, harness.ContainerFlags()...)
+	}
+	return harness.Start(b, flags...)
+}
+
+func hasRunc() bool {
+	_, err := exec.LookPath("runc")
+	return err == nil
 }
 
 // awaitIdlePool waits until the pool is full and its newest sandbox is idle.
@@ -97,8 +106,8 @@ func ours(b *testing.B, d *harness.Daemon) []*peer {
 	b.Helper()
 	conn := clientconn.New(d.APIURL, d.Key, d.ProxyURL)
 	b.Cleanup(conn.Close)
-	first := func(r client.Resources) error {
-		s, err := conn.API.CreateSandbox(b.Context(), client.CreateSandboxRequest{TimeoutSeconds: 60, Resources: r})
+	first := func(engine string, r client.Resources) error {
+		s, err := conn.API.CreateSandbox(b.Context(), client.CreateSandboxRequest{TimeoutSeconds: 60, Resources: r, Metadata: map[string]string{types.KeyEngine: engine}})
 		if err != nil {
 			return err
 		}
@@ -111,10 +120,16 @@ func ours(b *testing.B, d *harness.Daemon) []*peer {
 		}
 		return g.Command(b.Context(), firstCommand()[0], firstCommand()[1:]...)
 	}
-	return []*peer{
-		{name: "pool", run: func(int) error { return first(client.Resources{}) }},
-		{name: "cold", run: func(round int) error { return first(client.Resources{MemoryBytes: oddMemory + int64(round)<<16}) }},
+	on := func(engine, prefix string) []*peer {
+		return []*peer{
+			{name: prefix + "pool", run: func(int) error { return first(engine, client.Resources{}) }},
+			{name: prefix + "cold", run: func(round int) error { return first(engine, client.Resources{MemoryBytes: oddMemory + int64(round)<<16}) }},
+		}
 	}
+	if !hasRunc() {
+		return on("gvisor", "")
+	}
+	return append(on("gvisor", ""), on("container", "container-")...)
 }
 
 // others returns the other runtimes that are installed on this host.
