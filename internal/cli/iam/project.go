@@ -116,15 +116,7 @@ func (a iamCommands) projectShow() *cobra.Command {
 				command.Row(w, "keys", strconv.Itoa(p.Keys))
 				command.Row(w, "users", strconv.Itoa(p.Users))
 				quotaRows(w, p.Quota, p.Use)
-				if p.CheckpointEvery != "" {
-					command.Row(w, "checkpoint every", p.CheckpointEvery)
-				}
-				if p.Engine != "" {
-					command.Row(w, "engine", p.Engine)
-				}
-				if p.ConvertSaves {
-					command.Row(w, "convert saves", "on")
-				}
+				defaultsRows(w, &p)
 				if limit := p.EgressCeiling; limit != nil {
 					command.Row(w, "outbound ceiling", cmp.Or(strings.Join(limit.Allow, ", "), "no internet"))
 				}

@@ -73,3 +73,16 @@ func (a iamCommands) setDefaults(c *cobra.Command, project string, in client.Upd
 	}
 	return a.Print(p, func(io.Writer) {})
 }
+
+// defaultsRows prints the defaults that a project has set.
+func defaultsRows(w io.Writer, p *client.Project) {
+	if p.CheckpointEvery != "" {
+		command.Row(w, "checkpoint every", p.CheckpointEvery)
+	}
+	if p.Engine != "" {
+		command.Row(w, "engine", p.Engine)
+	}
+	if p.ConvertSaves {
+		command.Row(w, "convert saves", "on")
+	}
+}

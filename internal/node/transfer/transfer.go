@@ -217,13 +217,8 @@ func (t *Transfers) receiveFrom(ctx context.Context, o origin, im *checkpoint.Im
 		if err != nil {
 			return moved, err
 		}
-		if t.cfg.Admit != nil {
-			if err := t.cfg.Admit(&head.Manifest); err != nil {
-				return moved, errors.Join(err, body.Close())
-			}
-		}
 		var n int64
-		if err = im.Begin(head); err == nil {
+		if err = t.beginImport(im, head); err == nil {
 			n, err = receiveFiles(ctx, o, im, body, at.File)
 		} else if mayReset && errors.Is(err, errdefs.ErrConflict) {
 			mayReset, unchunked, err = false, "", im.Reset()
@@ -233,6 +228,16 @@ func (t *Transfers) receiveFrom(ctx context.Context, o origin, im *checkpoint.Im
 			return moved, err
 		}
 	}
+}
+
+// beginImport starts or continues the import of a checkpoint that the node may store.
+func (t *Transfers) beginImport(im *checkpoint.Import, head *checkpoint.Head) error {
+	if t.cfg.Admit != nil {
+		if err := t.cfg.Admit(&head.Manifest); err != nil {
+			return err
+		}
+	}
+	return im.Begin(head)
 }
 
 // receiveFiles reads a stream that starts at a file, up to the first file that the import does not need, or needs as chunks.

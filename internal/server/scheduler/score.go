@@ -43,17 +43,21 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	case n.Creating >= p.MaxCreating:
 		v.Rejection = Busy
 	}
-	if v.Rejection != Accepted {
-		return v
+	if v.Rejection == Accepted {
+		p.score(n, r, &v, against, hasImage)
 	}
+	return v
+}
+
+// score completes the verdict on a node that has passed the filters.
+func (p *rules) score(n *Node, r *Request, v *Verdict, against int, hasImage bool) {
 	v.Load = load(n.Allocated.Add(r.Resources), v.Limit)
-	v.Score = p.Weights.apply(p.parts(n, r, &v, against, hasImage))
+	v.Score = p.Weights.apply(p.parts(n, r, v, against, hasImage))
 	if n.Failures.Count >= p.MaxFailures {
 		if v.Failures = n.Failures.Now(r.Now, p.FailureHalfLife); v.Failures >= p.MaxFailures {
 			v.Rejection = Failing
 		}
 	}
-	return v
 }
 
 // fewSandboxes is the number of sandboxes at which a node's Sandboxes component is 0.5.
