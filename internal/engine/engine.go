@@ -202,6 +202,8 @@ type Spec struct {
 	// Listens means that the first process is a server. If the engine can detect it, Start waits a short time for the process to listen.
 	// That saves the caller most connection retries.
 	Listens bool
+	// Volatile means that the guest's files need not survive a crash of the host, so the engine may ignore its flushes. Save is not affected.
+	Volatile bool
 	// Limits are enforced, and the guest sees them as the size of its hardware. With a memory checkpoint they must equal the saved limits.
 	Limits types.Resources
 	// Mounts are host directories that the guest sees, at distinct paths. A memory checkpoint requires mounts at all the paths that it had.

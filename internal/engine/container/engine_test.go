@@ -285,6 +285,24 @@ func TestSalvage(t *testing.T) {
 	}
 }
 
+func TestVolatileGuestIsSavedWhole(t *testing.T) {
+	h := newTestHost(t)
+	e, s, dir := h.open(t), h.server(t), t.TempDir()
+	s.Volatile = true
+	must(t, e.Start(testContext(t), s))
+	if mounts := h.ask(t, s.ID, "cat /proc/self/mounts"); !strings.Contains(mounts, "volatile") {
+		t.Errorf("the root is not volatile:\n%s", mounts)
+	}
+	h.ask(t, s.ID, "put /kept text")
+	_, err := e.Save(testContext(t), s.ID, engine.SaveSpec{Kind: engine.SaveFiles, Dir: dir})
+	s = h.server(t)
+	s.Checkpoint = dir
+	must(t, errors.Join(err, e.Start(testContext(t), s)))
+	if got := h.ask(t, s.ID, "cat /kept"); got != "text" {
+		t.Errorf("got %q from the copy", got)
+	}
+}
+
 func TestCyclesLeaveNothing(t *testing.T) { cycle(t, 20) }
 
 func TestThousandCycles(t *testing.T) { cycle(t, 1000) }

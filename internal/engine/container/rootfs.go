@@ -20,6 +20,8 @@ const (
 	stageSys   = stageDir + "/sys"
 
 	publicMode = 0o755
+	// volatileMark keeps a volatile overlay from being mounted again. A save flushes the disk itself, so it does not apply to a checkpoint.
+	volatileMark = workDir + "/work/incompat"
 )
 
 // idmap makes a detached mount show the IDs of a guest's range, and sets further attributes.
@@ -50,7 +52,7 @@ func enterStage() error {
 }
 
 // mountRoot mounts a guest's root at stageRoot. The image and the disk are loop devices.
-func mountRoot(image, disk, mapping *os.File) error {
+func mountRoot(image, disk, mapping *os.File, volatile bool) error {
 	lower, err := newMount("erofs", image.Name(), unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NODEV, "ro")
 	if err != nil {
 		return err
@@ -64,6 +66,9 @@ func mountRoot(image, disk, mapping *os.File) error {
 		return err
 	}
 	defer func() { _ = upper.Close() }() // as above
+	if err := os.RemoveAll(pathOf(upper) + "/" + volatileMark); err != nil {
+		return fmt.Errorf("clean up the disk: %w", err)
+	}
 	for _, dir := range []string{upperDir, workDir} {
 		if err := unix.Mkdirat(int(upper.Fd()), dir, publicMode); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("create %s on the disk: %w", dir, err)
@@ -78,8 +83,11 @@ func mountRoot(image, disk, mapping *os.File) error {
 		}
 	}
 	// Without these features, upperDir is a complete layer that fits any mount of the image. xino gives all files one device number.
-	const options = "lowerdir=" + stageImage + ",upperdir=" + stageDisk + "/" + upperDir + ",workdir=" + stageDisk + "/" + workDir +
+	options := "lowerdir=" + stageImage + ",upperdir=" + stageDisk + "/" + upperDir + ",workdir=" + stageDisk + "/" + workDir +
 		",index=off,metacopy=off,redirect_dir=off,xino=on"
+	if volatile {
+		options += ",volatile"
+	}
 	if err := unix.Mount("overlay", stageRoot, "overlay", unix.MS_NODEV, options); err != nil {
 		return fmt.Errorf("mount the root file system: %w", err)
 	}

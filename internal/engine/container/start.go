@@ -135,7 +135,7 @@ func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 	if err := enterStage(); err != nil {
 		return 0, err
 	}
-	if err := mountRoot(s.image, s.disk, s.mapping); err != nil {
+	if err := mountRoot(s.image, s.disk, s.mapping, s.spec.Volatile); err != nil {
 		return 0, err
 	}
 	root, err := os.Open(stageRoot)
