@@ -24,7 +24,10 @@ func newContainerLab(t *testing.T) containerLab {
 	l := newRecoveryLab(t, 1)
 	l.cli("project", "create", "evals")
 	trusted := l.Join(l.Lab.Machine("trusted"), "node", "--container-projects", "evals")
-	l.Wait("the node", func(ctx context.Context) bool { n, err := l.Node(ctx, trusted); return err == nil && n.State == "ready" })
+	l.Wait("the node", func(ctx context.Context) bool {
+		n, err := l.Node(ctx, trusted)
+		return err == nil && n.State == "ready"
+	})
 	return containerLab{l, trusted}
 }
 

@@ -47,8 +47,12 @@ func ociSpec(s *engine.Spec, ids idRange, cgroupPath, cpus string) (*specs.Spec,
 		Linux: &specs.Linux{
 			UIDMappings: mapping, GIDMappings: mapping, Seccomp: filter, CgroupsPath: cgroupPath,
 			Namespaces: []specs.LinuxNamespace{
-				{Type: specs.UserNamespace}, {Type: specs.PIDNamespace}, {Type: specs.IPCNamespace}, {Type: specs.UTSNamespace},
-				{Type: specs.MountNamespace}, {Type: specs.CgroupNamespace},
+				{Type: specs.UserNamespace},
+				{Type: specs.PIDNamespace},
+				{Type: specs.IPCNamespace},
+				{Type: specs.UTSNamespace},
+				{Type: specs.MountNamespace},
+				{Type: specs.CgroupNamespace},
 				{Type: specs.NetworkNamespace, Path: fmt.Sprintf("/proc/%d/task/%d/ns/net", unix.Getpid(), unix.Gettid())},
 			},
 			// runc adds the standard devices to the denial of all.

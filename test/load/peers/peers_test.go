@@ -123,7 +123,9 @@ func ours(b *testing.B, d *harness.Daemon) []*peer {
 	on := func(engine, prefix string) []*peer {
 		return []*peer{
 			{name: prefix + "pool", run: func(int) error { return first(engine, client.Resources{}) }},
-			{name: prefix + "cold", run: func(round int) error { return first(engine, client.Resources{MemoryBytes: oddMemory + int64(round)<<16}) }},
+			{name: prefix + "cold", run: func(round int) error {
+				return first(engine, client.Resources{MemoryBytes: oddMemory + int64(round)<<16})
+			}},
 		}
 	}
 	if !hasRunc() {
