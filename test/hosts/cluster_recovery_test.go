@@ -137,8 +137,8 @@ func TestRecoveryPoints(t *testing.T) {
 
 	l.cli("sandbox", "set-egress", periodic, "--no-internet") // after its point
 	victim.Kill()
-	l.await(periodic, "the second loss", func(s *client.Sandbox) bool { return s.State == "lost" })
-	l.cli("node", "rm", victim.Name)
+	l.Wait("the node to miss its heartbeats", func(ctx context.Context) bool { n, err := l.Node(ctx, victim); return err == nil && n.State != "ready" })
+	l.cli("node", "rm", victim.Name) // before it is down
 	l.Server.Signal(syscall.SIGKILL) // the recovery continues with the next process
 	l.Server.Again()
 	if s := l.runsAgain(periodic, victim); s.AllowInternet {

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -27,10 +29,30 @@ func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) 
 	if err := ns.cluster.AwaitNode(ctx, n.ID); err != nil && !force {
 		return err
 	}
+	if err := ns.awaitVerdict(ctx, n); err != nil {
+		return err
+	}
 	if err := ns.members.RevokePodTokens(ctx); err != nil { // first, so that the node cannot rejoin in between
 		return err
 	}
 	return ns.Evict(ctx, n, force, ns.cluster.Nodes.IsDown(n.ID))
+}
+
+// awaitVerdict waits until a suspect node with replicated recovery points is ready or down. Its removal would otherwise kill the sandboxes
+// that it recovers a few seconds later.
+func (ns *Manager) awaitVerdict(ctx context.Context, n cluster.Node) error {
+	const poll = 100 * time.Millisecond
+	if len(ns.cluster.Index.OnNode(n.ID, func(e *cluster.Entry) bool { return ns.cluster.Points.Has(e.Sandbox.ID) })) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, ns.cluster.Limits.DownAfter+time.Second)
+	defer cancel()
+	for ns.cluster.Nodes.Has(n.ID) && !ns.cluster.Nodes.IsReady(n.ID) && !ns.cluster.Nodes.IsDown(n.ID) {
+		if !retry.Wait(ctx, poll) {
+			return errdefs.Unavailablef("node %s is unreachable, and its sandboxes can be recovered only once it is down: retry when `cloister node ls` shows that", n.Name)
+		}
+	}
+	return nil
 }
 
 // removeUnregistered removes a node that joined but never registered. It returns unknown if there is none.
