@@ -272,6 +272,26 @@ func TestRestartThawsAnInterruptedSave(t *testing.T) {
 	})
 }
 
+func TestFailedRecoveryShowsItsCause(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		n := m.boot()
+		id := n.create(func(r *agentv1.CreateRequest) { r.AutoPause = true })
+		n.cycle(id)
+		n = n.cutPower()
+		held, err := n.saves.Hold(n.sandbox(id).Checkpoint)
+		m.check(errors.Join(err, os.Remove(filepath.Join(held.Dir, held.Manifest.Names()[0]))))
+		held.Release()
+		for range 2 {
+			if _, err := n.resumeIt(id, asServer); err == nil {
+				m.t.Fatal("the resume succeeded without its checkpoint")
+			}
+		}
+		if b := n.sandbox(id); strings.Count(b.Reason, "its resume failed") != 1 || !strings.HasPrefix(b.Reason, "returned to its recovery point") {
+			m.t.Errorf("got the reason %q; want the recovery and the last failure", b.Reason)
+		}
+	})
+}
+
 func TestDamagedPointIsNotResumed(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		n := m.boot()

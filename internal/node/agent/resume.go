@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"syscall"
 	"time"
 
@@ -252,6 +253,11 @@ func (sv *saver) abortResume(ctx context.Context, in *instance, cause error) err
 	if r.RollingBack { // it was running until now
 		r.PausedAt = now()
 		changes = []journal.Change{{Type: "paused", Time: r.PausedAt}}
+	}
+	if r.Interrupted { // the server resumes it, so no user gets the error
+		const failed = "; its resume failed: "
+		reason, _, _ := strings.Cut(r.Reason, failed)
+		r.Reason = fmt.Sprintf("%s%s%.*s", reason, failed, maxReasonBytes, cause.Error())
 	}
 	r.State, r.Deadline, r.Network, r.RollingBack = types.StatePaused, time.Time{}, journal.Network{}, false
 	r.Generation++
