@@ -73,6 +73,9 @@ func (m *diskMonitor) pressure() string {
 		return ""
 	}
 	size := config.Size(free)
+	if free >= int64(m.cfg.ReservedDisk) {
+		return fmt.Sprintf("%s free on the disk of %s, not yet 10%% more than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
+	}
 	return fmt.Sprintf("%s free on the disk of %s, less than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
 }
 

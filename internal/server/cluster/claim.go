@@ -37,7 +37,7 @@ func (c *Cluster) ClaimForResume(ctx context.Context, h *Handle) (permitted bool
 	case c.Records.IsLostAtHome(h.Sandbox.ID):
 		err = errdefs.Unavailablef("sandbox %s is being recovered because node %s lost it; retry later", h.Sandbox.ID, h.Sandbox.NodeID)
 	case h.Sandbox.State == types.StatePaused && c.Nodes.IsEvacuating(h.Sandbox.NodeID): // the node would reject the resume
-		err = errdefs.Unavailablef("sandbox %s is paused while node %s is evacuated or shut down; retry later", h.Sandbox.ID, c.Nodes.NameOf(h.Sandbox.NodeID))
+		err = errdefs.Unavailablef("sandbox %s is paused while node %s is evacuated or shut down; retry once it is back, or run `cloister node uncordon %[2]s`", h.Sandbox.ID, c.Nodes.NameOf(h.Sandbox.NodeID))
 	case c.Records.Elsewhere(h.Sandbox.ID, h.Sandbox.NodeID):
 		err = c.recovering(h.Sandbox.ID, c.HomeOf(h.Sandbox.ID))
 	default:
