@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -111,10 +112,7 @@ func (d *daemon) buildNode(ctx context.Context) error {
 		return err
 	}
 	deps.VMs = parts.vms
-	if err := d.addQEMUEngine(ctx, parts, &cfg, &deps); err != nil {
-		return err
-	}
-	if err := d.addContainerEngine(ctx, parts, &cfg, &deps); err != nil {
+	if err := errors.Join(d.addQEMUEngine(ctx, parts, &cfg, &deps), d.addContainerEngine(ctx, parts, &cfg, &deps)); err != nil {
 		return err
 	}
 	if parts.agent, err = agent.New(cfg, deps); err != nil {
@@ -342,7 +340,7 @@ func (n *nodeRole) start(ctx context.Context, loops *errgroup.Group) error {
 	}
 	machines, _ := n.vms.List()
 	for i := range machines {
-		if err := n.agent.CheckStored("VM "+machines[i].VM.Name, machines[i].VM.Project); err != nil {
+		if err := n.agent.CheckStored("VM "+machines[i].Name, machines[i].Project); err != nil {
 			return err
 		}
 	}

@@ -18,9 +18,11 @@ const (
 	// RecoveryPeriod is how long a lost or failed sandbox retains its recovery point.
 	RecoveryPeriod = 24 * time.Hour
 	// MinCheckpointInterval and MaxCheckpointInterval limit the interval between recovery points.
-	MinCheckpointInterval, MaxCheckpointInterval = time.Second, 30 * 24 * time.Hour
+	MinCheckpointInterval = time.Second
+	MaxCheckpointInterval = 30 * 24 * time.Hour
 	// DefaultEvacuationDeadline fits into the two minutes of a spot notice, and MaxEvacuationDeadline limits the deadline.
-	DefaultEvacuationDeadline, MaxEvacuationDeadline = 90 * time.Second, time.Hour
+	DefaultEvacuationDeadline = 90 * time.Second
+	MaxEvacuationDeadline     = time.Hour
 	// IntervalOff is the interval that disables periodic recovery points, even if the template or the project has one.
 	IntervalOff = "off"
 )

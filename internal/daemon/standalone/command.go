@@ -47,13 +47,17 @@ type ownCommands struct {
 type permitted interface {
 	reads
 	settings
+	saves
 	Create(context.Context, *agentv1.CreateRequest) (*agentv1.CreateResponse, error)
 	Kill(context.Context, *agentv1.KillRequest) (*agentv1.KillResponse, error)
+	CancelBuild(context.Context, *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error)
+}
+
+type saves interface {
 	Pause(context.Context, *agentv1.PauseRequest) (*agentv1.PauseResponse, error)
 	Resume(context.Context, *agentv1.ResumeRequest) (*agentv1.ResumeResponse, error)
 	Rollback(context.Context, *agentv1.RollbackRequest) (*agentv1.RollbackResponse, error)
 	Evacuate(context.Context, *agentv1.EvacuateRequest) (*agentv1.EvacuateResponse, error)
-	CancelBuild(context.Context, *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error)
 }
 
 type settings interface {

@@ -179,13 +179,13 @@ func TestLayer(t *testing.T) {
 		must(t, err)
 		content, err := io.ReadAll(r)
 		must(t, err)
-		line := fmt.Sprintf("%s %c %o %d:%d %d %s%s", entry.Name, entry.Typeflag, entry.Mode, entry.Uid, entry.Gid, entry.Size, entry.Linkname, bytes.TrimRight(content, "\x00"))
+		line := fmt.Appendf(nil, "%s %c %o %d:%d %d %s%s", entry.Name, entry.Typeflag, entry.Mode, entry.Uid, entry.Gid, entry.Size, entry.Linkname, bytes.TrimRight(content, "\x00"))
 		for _, name := range slices.Sorted(maps.Keys(entry.PAXRecords)) {
 			if attribute, ok := strings.CutPrefix(name, "SCHILY.xattr."); ok {
-				line += fmt.Sprintf(" %s(%d)", attribute, len(entry.PAXRecords[name]))
+				line = fmt.Appendf(line, " %s(%d)", attribute, len(entry.PAXRecords[name]))
 			}
 		}
-		got = append(got, strings.TrimSpace(line))
+		got = append(got, string(bytes.TrimSpace(line)))
 	}
 	want := []string{
 		"a 0 644 1000:100 4 text", "b 1 644 1000:100 0 a", "c 2 777 0:0 0 /etc/passwd", "capable 0 755 0:0 1 x security.capability(20)",

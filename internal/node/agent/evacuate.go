@@ -219,7 +219,7 @@ func (ev *evacuator) saveAll(ctx context.Context, reason string) (stopped []type
 	g.SetLimit(max(4, runtime.GOMAXPROCS(0)))
 	for _, in := range all {
 		g.Go(func() error {
-			for !ev.saveOne(ctx, in, reason) && retry.Wait(ctx, evacuationPoll) { //nolint:revive // the condition does the work
+			for !ev.saveOne(ctx, in, reason) && retry.Wait(ctx, evacuationPoll) { // the condition does the work
 			}
 			return nil
 		})

@@ -246,15 +246,20 @@ func (p *copyPlan) recoveries() {
 		case r.Returning && home.ready:
 			p.add(Job{kind: jobFinish, Node: r.Home, replica: r})
 		case !r.Returning && home.ready:
-			if box := paused[r.ID]; box == nil || box.NodeID != r.Home || box.Generation > r.Generation {
-				p.add(Job{kind: jobDeleteRecord, replica: r})
-			} else if home.leaving && !p.restoring {
-				p.handOver(r)
-			}
+			p.atReadyHome(r, paused[r.ID], home)
 		}
 		if len(p.jobs) >= p.limit {
 			return
 		}
+	}
+}
+
+// atReadyHome plans the step for the record of a sandbox whose node is ready. box is nil unless the sandbox is paused.
+func (p *copyPlan) atReadyHome(r types.Replica, box *types.Sandbox, home *nodeView) {
+	if box == nil || box.NodeID != r.Home || box.Generation > r.Generation {
+		p.add(Job{kind: jobDeleteRecord, replica: r})
+	} else if home.leaving && !p.restoring {
+		p.handOver(r)
 	}
 }
 

@@ -36,10 +36,7 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	}
 	defer func() { _ = c.cluster.Lost.Sync(ctx, id) }() // its own loop retries, and logs the error
 	gone := c.cluster.Records.IsLostAtHome(id)
-	if err := c.cluster.WithdrawReplicas(ctx, id); err != nil { // prevent a recovery
-		return fmt.Errorf("kill sandbox %s: %w", id, err)
-	}
-	if err := c.cluster.Points.Delete(ctx, id); err != nil {
+	if err := c.preventRecovery(ctx, id); err != nil {
 		return fmt.Errorf("kill sandbox %s: %w", id, err)
 	}
 	mayReturn := box.State != types.StateFailed || box.Recoverable()
@@ -67,6 +64,14 @@ func (c *Manager) Kill(ctx context.Context, id types.SandboxID) error {
 	c.cluster.Tombstone(id, cluster.KillReason)
 	c.cluster.Orphans.Ended(id)
 	return nil
+}
+
+// preventRecovery withdraws the replicas of a sandbox's pause and of its recovery point.
+func (c *Manager) preventRecovery(ctx context.Context, id types.SandboxID) error {
+	if err := c.cluster.WithdrawReplicas(ctx, id); err != nil {
+		return err
+	}
+	return c.cluster.Points.Delete(ctx, id)
 }
 
 // isStuck reports whether a sandbox is in an abandoned move, or its placement and the index name different nodes.
