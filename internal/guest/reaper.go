@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cloister-dev/cloister/internal/guest/cgroupfs"
 )
 
@@ -37,10 +39,20 @@ func (r *reaper) start(path string, argv []string, attr *syscall.ProcAttr, exite
 		return 0, err
 	}
 	r.children[pid] = exited
-	if r.cgroup != "" { // the host's OOM killer must choose a command, and not the agent
-		_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("500"), 0) // it may have exited
+	if r.cgroup != "" {
+		r.protectFrom(pid)
 	}
 	return pid, nil
+}
+
+// protectFrom keeps a container's command from killing the agent by exhausting the limits that they share. The OOM killer must choose the
+// command, and the Go runtime exits if it cannot create a thread. Errors mean that the command has exited.
+func (r *reaper) protectFrom(pid int) {
+	const reservedTasks = 128
+	if tasks := r.cgroup.MaxTasks(); tasks > reservedTasks {
+		_ = unix.Prlimit(pid, unix.RLIMIT_NPROC, &unix.Rlimit{Cur: tasks - reservedTasks, Max: tasks - reservedTasks}, nil)
+	}
+	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/oom_score_adj", []byte("500"), 0)
 }
 
 // signal sends sig to a child's process group. It reports false if the child has already been reaped.

@@ -99,6 +99,9 @@ func TestContainerEngine(t *testing.T) {
 	t.Log("a command that exhausts the memory dies alone")
 	l.refused("out of memory", "--project", "evals", "sandbox", "exec", id, "tail /dev/zero")
 
+	t.Log("commands cannot take the threads that the guest agent needs")
+	wantOutput(`until [ "$(ulimit -Hu)" = 896 ] || [ $SECONDS -gt 20 ]; do sleep 0.1; done; ulimit -Hu`, "896") // of 1,024
+
 	t.Log("a pause keeps the files, and says that it cannot keep the memory")
 	wantOutput("echo first >/tmp/notes; sleep 1000 >/dev/null 2>&1 & echo $! >/tmp/pid", "")
 	l.refused("files", "--project", "evals", "sandbox", "pause", id)

@@ -25,6 +25,9 @@ func (d Dir) OOMKills() uint64 {
 	return d.read("oom_kill", "memory.events", "memory/memory.oom_control")
 }
 
+// MaxTasks returns the limit on processes and threads, or 0 if there is none.
+func (d Dir) MaxTasks() uint64 { return d.read("", "pids.max", "pids/pids.max") }
+
 // Memory returns the limit, the part of it that cannot be reclaimed, and the page cache, in bytes.
 func (d Dir) Memory() (total, used, cache uint64) {
 	stat := []string{"memory.stat", "memory/memory.stat"}
