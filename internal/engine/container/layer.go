@@ -140,6 +140,8 @@ func (w *layerWriter) readXattrs(file string, h *tar.Header) (opaque bool, err e
 		switch {
 		case err != nil:
 			return false, fmt.Errorf("read attribute %.100q: %w", name, err)
+		case name == overlayXattr+"redirect":
+			return false, errdefs.Unsupportedf("it is a renamed directory of the image, which a layer cannot record")
 		case name == overlayXattr+"opaque":
 			opaque = string(w.buf[:n]) == "y"
 		case !strings.HasPrefix(name, overlayXattr) && name != "security.selinux":

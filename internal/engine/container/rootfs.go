@@ -82,11 +82,13 @@ func mountRoot(image, disk, mapping *os.File, volatile bool) error {
 			return fmt.Errorf("attach %s: %w", mount.Name(), err)
 		}
 	}
-	// Without these features, upperDir is a complete layer that fits any mount of the image. xino gives all files one device number.
+	// Without an index and metadata copies, upperDir fits any mount of the image. xino gives all files one device number.
 	options := "lowerdir=" + stageImage + ",upperdir=" + stageDisk + "/" + upperDir + ",workdir=" + stageDisk + "/" + workDir +
-		",index=off,metacopy=off,redirect_dir=off,xino=on"
+		",index=off,metacopy=off,xino=on"
 	if volatile {
-		options += ",volatile"
+		options += ",redirect_dir=follow,volatile" // a build's layer cannot record the rename of an image's directory
+	} else {
+		options += ",redirect_dir=on"
 	}
 	if err := unix.Mount("overlay", stageRoot, "overlay", unix.MS_NODEV, options); err != nil {
 		return fmt.Errorf("mount the root file system: %w", err)

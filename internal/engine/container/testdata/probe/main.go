@@ -105,6 +105,7 @@ func allowed() map[string]func() error {
 		"ping":     socket(unix.AF_INET, unix.SOCK_DGRAM, unix.IPPROTO_ICMP),
 		"chown":    func() error { return os.Chown("/etc", 100000, 100000) },
 		"setcap":   setcap,
+		"rename":   func() error { return os.Rename("/replaced", "/renamed") },
 		"terminal": func() error { _, err := os.Open("/dev/ptmx"); return err },
 		"inotify":  equal("/proc/sys/user/max_inotify_instances", "1024"),
 		"one CPU": func() error {
