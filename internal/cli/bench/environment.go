@@ -3,6 +3,7 @@ package bench
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -128,7 +129,7 @@ func sandboxProcesses(dataDir string) (map[string]processGroup, error) {
 		return nil, err
 	}
 	children := map[int][]int{}
-	roots := map[int]string{}
+	roots := recordedGuests(dataDir)
 	for _, dir := range dirs {
 		pid, err := strconv.Atoi(filepath.Base(dir))
 		if err != nil {
@@ -146,6 +147,23 @@ func sandboxProcesses(dataDir string) (map[string]processGroup, error) {
 		out[id] = append(out[id], descendants(pid, children)...)
 	}
 	return out, nil
+}
+
+// recordedGuests returns the sandbox IDs of containers and VM sandboxes, by the PID in their records.
+func recordedGuests(dataDir string) map[int]string {
+	ids := map[int]string{}
+	for _, engine := range []string{"container", "qemu"} {
+		records, _ := filepath.Glob(filepath.Join(dataDir, "node", engine, "*", "guest.json")) // a malformed pattern has no matches
+		for _, path := range records {
+			var record struct {
+				PID int `json:"pid"`
+			}
+			if raw, err := os.ReadFile(path); err == nil && json.Unmarshal(raw, &record) == nil {
+				ids[record.PID] = filepath.Base(filepath.Dir(path))
+			}
+		}
+	}
+	return ids
 }
 
 func descendants(pid int, children map[int][]int) []int {
