@@ -17,12 +17,14 @@ const (
 
 	// RecoveryPeriod is how long a lost or failed sandbox retains its recovery point.
 	RecoveryPeriod = 24 * time.Hour
-	// MinCheckpointInterval and MaxCheckpointInterval limit the interval between recovery points.
+	// MinCheckpointInterval is the shortest interval between recovery points.
 	MinCheckpointInterval = time.Second
+	// MaxCheckpointInterval is the longest.
 	MaxCheckpointInterval = 30 * 24 * time.Hour
-	// DefaultEvacuationDeadline fits into the two minutes of a spot notice, and MaxEvacuationDeadline limits the deadline.
+	// DefaultEvacuationDeadline fits into the two minutes of a spot notice.
 	DefaultEvacuationDeadline = 90 * time.Second
-	MaxEvacuationDeadline     = time.Hour
+	// MaxEvacuationDeadline limits the deadline.
+	MaxEvacuationDeadline = time.Hour
 	// IntervalOff is the interval that disables periodic recovery points, even if the template or the project has one.
 	IntervalOff = "off"
 )
