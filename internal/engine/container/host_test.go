@@ -42,7 +42,7 @@ var buildImage = sync.OnceValue(func() (err error) {
 	files := map[string][]byte{
 		"/etc/passwd": []byte("root:x:0:0::/root:/guest\nuser:x:1000:100::/home/user:/guest\n"), "/etc/gone": nil, "/replaced/old": nil,
 	}
-	programs := os.Getenv("TEST_PROGRAMS") //nolint:forbidigo // set in a VM, which has no compiler
+	programs := os.Getenv("TEST_GUESTS") //nolint:forbidigo // set in a VM, which has no compiler
 	if programs == "" {
 		programs = imageDir
 		cmd := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", programs, "./testdata/probe", "../gvisor/testdata/guest")

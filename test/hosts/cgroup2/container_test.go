@@ -21,7 +21,7 @@ func TestContainersOnV2(t *testing.T) {
 	source := filepath.Join(harness.Root(), "internal/engine/container")
 	emulator.Output(t, source, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(root, "container.test"))
 	emulator.Output(t, source, "go", "build", "-ldflags=-s -w", "-o", root, "./testdata/probe", "../gvisor/testdata/guest")
-	const command = "container /bin/env PATH=/bin:/sbin TEST_PROGRAMS=/ /container.test -test.v -test.skip=^TestThousand"
+	const command = "container /bin/env PATH=/bin:/sbin TEST_GUESTS=/ /container.test -test.v -test.skip=^TestThousand"
 	if err := os.WriteFile(filepath.Join(root, "suite"), []byte("shm /bin/mkdir -p /dev/shm\n"+command+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
