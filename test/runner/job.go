@@ -57,7 +57,7 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 	for _, s := range r.selected {
 		tests := slices.DeleteFunc(slices.Clone(r.tests), func(t testFunc) bool { return !s.runs(r.all, t) })
 		if s.batch {
-			jobs = append(jobs, batchJobs(s, tests, r.namedElsewhere(s, tests), r.name != tierFull.target())...)
+			jobs = append(jobs, r.batchJobs(s, tests)...)
 			continue
 		}
 		for _, t := range tests {
@@ -90,64 +90,6 @@ func (j job) priority() int {
 	default:
 		return j.part.weight
 	}
-}
-
-// namedElsewhere returns the tests that are in the packages of a part's own tests, but belong to other parts.
-func (r *run) namedElsewhere(s part, own []testFunc) (names []string) {
-	for _, t := range r.tests {
-		if s.match(t) > 0 && !s.runs(r.all, t) && slices.ContainsFunc(own, func(o testFunc) bool { return o.pkg == t.pkg }) {
-			names = append(names, t.name)
-		}
-	}
-	return names
-}
-
-// batchJobs returns the `go test` commands of a batch part: first for the packages that always run, then for those whose results may
-// come from Go's test cache. The former keep their binaries below bin/tests, because Go does not cache a link. `make lint` runs vet.
-func batchJobs(s part, tests []testFunc, skip []string, useCache bool) []job {
-	var jobs []job
-	add := func(tests []testFunc, flags ...string) {
-		args := append([]string{"go", "test", "-json", "-vet=off", "-timeout=" + s.timeout.String(), "-skip=^(" + strings.Join(skip, "|") + ")$"}, flags...)
-		for _, t := range tests {
-			if !slices.Contains(args, "./"+t.pkg) {
-				args = append(args, "./"+t.pkg)
-			}
-		}
-		jobs = append(jobs, job{part: s, tests: tests, command: func() ([]string, error) { return args, nil }})
-	}
-	var always, cached []testFunc
-	for _, t := range tests {
-		if t.usesHost || !useCache {
-			always = append(always, t)
-		} else {
-			cached = append(cached, t)
-		}
-	}
-	for i, group := range byDistinctNames(always) {
-		add(group, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%s-%d/", s.suite, s.tier.target(), i))
-	}
-	if len(cached) > 0 {
-		add(cached)
-	}
-	return jobs
-}
-
-// byDistinctNames groups tests so that no two packages of a group have the same directory name, which `go test -o` uses for the binary.
-func byDistinctNames(tests []testFunc) [][]testFunc {
-	var groups [][]testFunc
-	namesakes := map[string][]string{}
-	for _, t := range tests {
-		name := filepath.Base(t.pkg)
-		if !slices.Contains(namesakes[name], t.pkg) {
-			namesakes[name] = append(namesakes[name], t.pkg)
-		}
-		i := slices.Index(namesakes[name], t.pkg)
-		if i == len(groups) {
-			groups = append(groups, nil)
-		}
-		groups[i] = append(groups[i], t)
-	}
-	return groups
 }
 
 // outcome is what a finished job produced.

@@ -189,3 +189,21 @@ func TestEnv(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
+
+// `go test -skip` applies to every package of the command.
+func TestNamesakeOfAnotherTierRuns(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{
+		"a/a_test.go": "package a\nimport \"testing\"\nfunc TestX(t *testing.T) { t.Error(\"ran\") }\nfunc TestY(t *testing.T) {}",
+		"b/b_test.go": "package b\nimport \"testing\"\nfunc TestX(t *testing.T) {}\nfunc TestY(t *testing.T) { t.Error(\"ran\") }",
+		"c/c_test.go": "package c\nimport (_ \"os/exec\"; \"testing\")\nfunc TestX(t *testing.T) {}",
+		"d/d_test.go": "package d\nimport (_ \"os/exec\"; \"testing\")\nfunc TestX(t *testing.T) { t.Error(\"ran\") }\nfunc TestZ(t *testing.T) {}",
+	}))
+	all := []part{
+		{suite: "unit", paths: []string{"a", "b", "c", "d"}, batch: true, timeout: time.Minute},
+		{suite: "heavy", tier: tierFull, paths: []string{"a", "d"}, tests: []string{"TestX"}},
+		{suite: "heavy", tier: tierFull, paths: []string{"b"}, tests: []string{"TestY"}},
+	}
+	if out, err := execute(t, all, t.TempDir(), "test"); err != nil || !strings.Contains(out, "\n4 passed, 0 failed\n") {
+		t.Errorf("%v; want one passed test per package:\n%s", err, out)
+	}
+}
