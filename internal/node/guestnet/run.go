@@ -222,13 +222,16 @@ func (m *Manager) enableForwarding() (changed bool, err error) {
 	return changed, err
 }
 
-// Sweep removes this node's links and rules that belong to no sandbox. Call it after Adopt.
+// Sweep removes this node's links, rules and tracked connections that belong to no sandbox. Call it after Adopt.
 func (m *Manager) Sweep(ctx context.Context) error {
 	if err := m.prepare(ctx); err != nil {
 		return err
 	}
 	if err := m.fw.rebuild(); err != nil {
 		return err
+	}
+	if err := m.checkOrphans(); err != nil {
+		m.log.WarnContext(ctx, "stale connections not reset", slog.Any("err", err))
 	}
 	links, err := m.wire.list()
 	if err != nil {

@@ -30,6 +30,35 @@ func (m *Manager) CheckPeers(addresses ...netip.Addr) {
 	m.wakeResets()
 }
 
+// checkOrphans resets the connections of members that exited while no Manager ran, and so were never released. Run does that in the
+// background.
+func (m *Manager) checkOrphans() error {
+	if !m.fw.hasOverlay() {
+		return nil
+	}
+	var entries []*netlink.ConntrackFlow
+	err := inNamespace(m.host, func() (err error) {
+		entries, err = netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("list connection tracking entries: %w", err)
+	}
+	var orphans []netip.Addr
+	m.mu.Lock()
+	for _, entry := range entries {
+		for _, side := range []*netlink.IPTuple{&entry.Forward, &entry.Reverse} {
+			sender := flowOf(side).guest.Addr()
+			if index, err := m.plan.indexOf(sender); err == nil && !m.indexes.holds(index) {
+				orphans = append(orphans, sender)
+			}
+		}
+	}
+	m.mu.Unlock()
+	m.CheckPeers(orphans...)
+	return nil
+}
+
 // checkDenied resets the connections of a guest that its outbound rules deny. The firewall has already cut them, but the guest would not
 // notice on an idle one. Run does that in the background.
 func (m *Manager) checkDenied(guest netip.Addr) {

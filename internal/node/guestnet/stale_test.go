@@ -1,7 +1,6 @@
 package guestnet
 
 import (
-	"context"
 	"errors"
 	"net"
 	"net/netip"
@@ -10,31 +9,75 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
 )
 
 // TestReleaseResetsPeers checks that the peers of a released member get a reset without sending, as its client and as its server.
 func TestReleaseResetsPeers(t *testing.T) {
 	l := newLab(t)
 	m := l.overlay()
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() { m.resetStale(ctx) })
-	defer running.Wait()
-	defer cancel()
+	runResets(t, m)
 	app, db, other := l.joined(m, "app", "10.176.1.2", "x"), l.joined(m, "db", "10.176.1.3", "x"), l.joined(m, "other", "10.176.1.4", "x")
 	client, _ := l.connectGuests(app, db, "10.176.1.3")
 	_, server := l.connectGuests(db, app, "10.176.1.2")
 	unrelated, unrelatedServer := l.connectGuests(app, other, "10.176.1.4")
 
 	must(t, m.Release(t.Context(), "db"))
-	for role, c := range map[string]net.Conn{"client": client, "server": server} {
-		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("the %s of a released member reads: %v; want a reset", role, err)
+	wantResets(t, client, server)
+	wantOpen(t, unrelated, unrelatedServer)
+}
+
+// TestSweepResetsPeers checks the same for a member that has died while no Manager ran. Its tracking entries must go too: they would
+// lead the packets of peers on other nodes to its old link, after it has recovered on a new one.
+func TestSweepResetsPeers(t *testing.T) {
+	l := newLab(t)
+	first := l.overlay()
+	app, db, other := l.joined(first, "app", "10.176.1.2", "x"), l.joined(first, "db", "10.176.1.3", "x"), l.joined(first, "other", "10.176.1.4", "x")
+	client, _ := l.connectGuests(app, db, "10.176.1.3")
+	_, server := l.connectGuests(db, app, "10.176.1.2")
+	unrelated, unrelatedServer := l.connectGuests(app, other, "10.176.1.4")
+	first.Close()
+	must(t, netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: db.Link}}))
+
+	m := l.overlay()
+	must(t, m.Adopt(t.Context(), app, Policy{Member: member("10.176.1.2", "x"), Aliased: app.Aliased}))
+	must(t, m.Adopt(t.Context(), other, Policy{Member: member("10.176.1.4", "x"), Aliased: other.Aliased}))
+	must(t, m.Sweep(t.Context()))
+	runResets(t, m)
+	wantResets(t, client, server)
+	wantOpen(t, unrelated, unrelatedServer)
+	entries, err := netlink.ConntrackTableList(netlink.ConntrackTable, netlink.FAMILY_V4)
+	must(t, err)
+	for _, e := range entries {
+		if dead := db.GuestAddr.AsSlice(); e.Forward.SrcIP.Equal(dead) || e.Reverse.SrcIP.Equal(dead) {
+			t.Errorf("a connection of the dead member is still tracked: %v", e)
 		}
 	}
-	_, err := unrelatedServer.Write([]byte{1})
+}
+
+// runResets runs resetStale until the test ends.
+func runResets(t *testing.T, m *Manager) {
+	t.Helper()
+	var running sync.WaitGroup
+	running.Go(func() { m.resetStale(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
+func wantResets(t *testing.T, client, server net.Conn) {
+	t.Helper()
+	for role, c := range map[string]net.Conn{"client": client, "server": server} {
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("the %s of a member that is gone reads: %v; want a reset", role, err)
+		}
+	}
+}
+
+func wantOpen(t *testing.T, client, server net.Conn) {
+	t.Helper()
+	_, err := server.Write([]byte{1})
 	must(t, err)
-	if _, err := unrelated.Read(make([]byte, 1)); err != nil {
+	if _, err := client.Read(make([]byte, 1)); err != nil {
 		t.Errorf("a connection to another member: %v", err)
 	}
 }
