@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 )
@@ -42,7 +41,8 @@ func TestImageShrinks(t *testing.T) {
 	}
 	check("grow", 40, 44, errors.Join(s.Grow(t.Context(), 30<<30), fill(large, 30<<30), os.WriteFile(kept, want, 0o600)))
 	check("shrink", 12, 14, errors.Join(os.Truncate(large, 0), s.Shrink(t.Context())))
-	check("fstrim", 12, 14, errors.Join(exec.CommandContext(t.Context(), "fstrim", s.node).Run(), Reserve(cfg.DataDir)))
+	trim(t, s)
+	check("fstrim", 12, 14, Reserve(cfg.DataDir))
 	check("reboot", 12, 14, errors.Join(s.close(t.Context()), s.open(t.Context())))
 	size, _ := measure(s.image)
 	check("grow again", 25, 29, errors.Join(s.Grow(t.Context(), 15<<30), fill(large, 15<<30)))

@@ -35,12 +35,33 @@ func TestFullHostDiskLosesNothing(t *testing.T) {
 	}
 }
 
-func TestSparseImageIsAllocated(t *testing.T) {
-	s := testStorage(t, minImageBytes)
-	use(t, s)
+// trim runs fstrim, and waits for its holes. XFS submits the discards without waiting for them.
+func trim(t *testing.T, s Disk) {
+	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), "fstrim", s.node).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	dev, err := attached(s.image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = dev.Close() }()
+	status, err := unix.IoctlLoopGetStatus64(int(dev.Fd()))
+	if err == nil {
+		err = unix.IoctlLoopSetStatus64(int(dev.Fd()), status) // drains the device's queue
+	}
+	if err != nil {
+		t.Fatalf("drain %s: %v", dev.Name(), err)
+	}
+	if exposed(filepath.Dir(s.image)) == 0 {
+		t.Fatal("fstrim punched no holes")
+	}
+}
+
+func TestSparseImageIsAllocated(t *testing.T) {
+	s := testStorage(t, minImageBytes)
+	use(t, s)
+	trim(t, s)
 	if err := s.close(t.Context()); err != nil || blocks(t, s.image) > minImageBytes/2 {
 		t.Fatalf("a trimmed image has %d bytes: %v", blocks(t, s.image), err)
 	}
