@@ -16,6 +16,7 @@ OUT     ?= bin
 ARCHS   ?= amd64 arm64
 IMAGE   ?= docker.io/library/cloister:$(shell sed -n 's/^appVersion: //p' packaging/chart/Chart.yaml)
 GUEST   := internal/guest/binary/bin/cloister-guest-$(GOARCH)
+SSHD    := internal/guest/binary/bin/cloister-sshd-$(GOARCH)
 SENTRY  := internal/engine/gvisor/sentry/bin/cloister-sentry-$(GOARCH).gz
 FIRST_SENTRY := $(SENTRY:.gz=.first)
 LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMIT)
@@ -59,9 +60,10 @@ build: guest sentry $(FIRST_SENTRY).sha256 console ## build the static binary bi
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
 
 # docs/decisions/sentry-tuning.md explains -R.
-guest: ## build the guest agent, which bin/cloister embeds
-	@find $(dir $(GUEST)) -name 'cloister-*' ! -name '$(notdir $(GUEST))' -delete # bin/cloister embeds the whole directory
+guest: ## build the guest agent and the SSH server for sandboxes, which bin/cloister embeds
+	@find $(dir $(GUEST)) -name 'cloister-*' ! -name '$(notdir $(GUEST))' ! -name '$(notdir $(SSHD))' -delete # bin/cloister embeds the whole directory
 	$(GO) build -ldflags '-s -w -R 0x80000' -o $(GUEST) ./cmd/cloister-guest
+	$(GO) build -ldflags '-s -w' -o $(SSHD) ./cmd/cloister-sshd
 
 sentry: ## build the gVisor sentry, which bin/cloister embeds
 	@find $(dir $(SENTRY)) -name 'cloister-*' ! -name 'cloister-sentry-$(GOARCH).*' -delete
@@ -151,7 +153,7 @@ fuzz: guest ## run every fuzz test for FUZZTIME
 	FUZZTIME=$(FUZZTIME) test/script/fuzz-all
 
 clean: ## delete build outputs
-	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules $(GUEST) $(SENTRY:.gz=.*)
+	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules $(GUEST) $(SSHD) $(SENTRY:.gz=.*)
 
 $(TOOLS)/buf: tools/go.mod
 	cd tools && GOBIN=$(TOOLS) $(GO) install tool && touch $@

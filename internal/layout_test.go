@@ -45,6 +45,7 @@ var onlyImports = map[string][]string{
 	"internal/engine/gvisor":    {"internal/core/errdefs", "internal/core/types", "internal/engine", "internal/lib"},
 	"cmd/cloister-guest":        {"internal/engine/qemu/vminit", "internal/guest"},
 	"cmd/cloister-sentry":       {"internal/engine/gvisor/sentrymain"},
+	"cmd/cloister-sshd":         {"internal/guest/sshd"},
 }
 
 // listed is the part of go list's output that the tests use.

@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/vminit"
 	"github.com/cloister-dev/cloister/internal/guest"
+	"github.com/cloister-dev/cloister/internal/guest/sshd"
 	"github.com/cloister-dev/cloister/internal/node/egress"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
 )
@@ -24,6 +25,9 @@ func maybeHelper() {
 	}
 	if guest.Called() {
 		os.Exit(guest.Main())
+	}
+	if sshd.Called() {
+		os.Exit(sshd.Main())
 	}
 	if overlay.IsHelperProcess() {
 		os.Exit(overlay.Main())

@@ -13,6 +13,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/cloister-dev/cloister/internal/guest/pty"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
@@ -196,7 +197,7 @@ func (s *processService) Update(_ context.Context, req *process.UpdateRequest) (
 	if p.tty == nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoPTY)
 	}
-	if err := resize(p.tty, winsize(req.GetPty().GetSize())); err != nil {
+	if err := pty.Resize(p.tty, winsize(req.GetPty().GetSize())); err != nil {
 		return nil, connect.NewError(inputCode(err), fmt.Errorf("process %d: %w", p.pid, err))
 	}
 	return &process.UpdateResponse{}, nil

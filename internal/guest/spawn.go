@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/guest/oom"
+	"github.com/cloister-dev/cloister/internal/guest/pty"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
@@ -202,13 +203,13 @@ func blockingPipe(weRead bool) (r, w *os.File, err error) {
 
 // openTerminal sets up our end and returns the child's.
 func (p *proc) openTerminal(c *command) (theirs []*os.File, err error) {
-	master, slave, err := openPTY()
+	master, slave, err := pty.Open()
 	if err != nil {
 		return nil, err
 	}
 	p.tty, p.stdin = master, newInput(master)
 	p.outputs, p.kinds = []*os.File{master}, []outputKind{kindPTY}
-	if err := resize(master, c.size); err != nil {
+	if err := pty.Resize(master, c.size); err != nil {
 		return []*os.File{slave}, err
 	}
 	_ = slave.Chown(int(c.account.uid), ttyGroup) // only reopening the terminal needs this

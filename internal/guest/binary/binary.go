@@ -1,4 +1,4 @@
-// Package binary embeds the compiled guest agent, so that Cloister installs as one file.
+// Package binary embeds the compiled guest agent and SSH server, so that Cloister installs as one file.
 //
 // The build writes the agent into bin before it compiles this package. A binary from `go install` embeds no agent and acts as the agent
 // itself. The package is safe for concurrent use.
@@ -26,6 +26,14 @@ func Bytes() ([]byte, error) {
 		return self("/proc/self/exe")
 	}
 	return agent, err
+}
+
+// SSHServer returns the binary of the SSH server that runs in sandboxes, or this binary if none is embedded.
+func SSHServer() ([]byte, error) {
+	if server, err := files.ReadFile("bin/cloister-sshd-" + runtime.GOARCH); err == nil {
+		return server, nil
+	}
+	return self("/proc/self/exe")
 }
 
 // Embedded reports whether this binary embeds the agent. If not, Bytes returns this binary itself.
