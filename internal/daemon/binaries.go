@@ -60,3 +60,15 @@ func (b guestBinaries) agent(ctx context.Context) (func() ([]byte, error), error
 		return program, nil
 	}, nil
 }
+
+// sshServer returns the binary of the SSH server for sandboxes.
+func (b guestBinaries) sshServer(ctx context.Context) ([]byte, error) {
+	if !selfbuild.Needed || binary.Embedded() {
+		return binary.SSHServer()
+	}
+	path, err := selfbuild.Build(ctx, b.dir, selfbuild.SSHD)
+	if err != nil {
+		return nil, err
+	}
+	return os.ReadFile(path)
+}

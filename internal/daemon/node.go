@@ -207,6 +207,7 @@ func (d *daemon) buildLocalAPI(ctx context.Context, node *nodeRole, cfg standalo
 	cfg.Limits = cluster.Limits{
 		MaxTimeout: d.cfg.MaxTimeout, DefaultResources: defaultResources(d.cfg), SuspectAfter: d.cfg.SuspectAfter(), DownAfter: d.cfg.NodeDownAfter,
 	}
+	cfg.SSHServer = d.binaries.sshServer
 	node.localAPI, err = standalone.New(ctx, cfg)
 	return err
 }

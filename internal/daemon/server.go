@@ -163,6 +163,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
 		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Outbound: outboundRules(d.cfg),
 		Documents: func(kind string) cluster.Documents { return st.Documents(kind) },
+		SSHServer: d.binaries.sshServer,
 	}
 	if format >= store.FormatDocuments {
 		cfg.Webhooks, cfg.Replicated = st.Documents(webhookDocuments), true

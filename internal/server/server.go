@@ -76,6 +76,8 @@ type Config struct {
 	NodeFiles volumes.HTTPClient
 	// DialGuest connects to sandbox ports for the console. If it is nil, the console has no terminals or file browser.
 	DialGuest guestio.Dial
+	// SSHServer reads the SSH server that runs in sandboxes. If it is nil, they have no SSH.
+	SSHServer guestio.ReadBinary
 	// VMs stores the VMs. If it is nil, as on a node, none can be created. Machines sends VM commands to nodes. ImageDir has the disk
 	// images.
 	VMs       vms.Records
@@ -226,7 +228,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), Rotations: cfg.documents("token-secrets")})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
-	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest)
+	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)

@@ -22,6 +22,7 @@ import (
 const (
 	Sentry = "cloister-sentry"
 	Guest  = "cloister-guest"
+	SSHD   = "cloister-sshd"
 )
 
 const module = "github.com/cloister-dev/cloister"

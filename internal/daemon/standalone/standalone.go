@@ -56,6 +56,8 @@ type Config struct {
 	// Fallback handles all requests before the first registration, and requests for join tokens.
 	Fallback http.HandlerFunc
 	Log      *slog.Logger
+	// SSHServer reads the SSH server that runs in sandboxes.
+	SSHServer func(context.Context) ([]byte, error)
 }
 
 // own sends commands to this process's node and connects to its sandboxes.
@@ -125,7 +127,7 @@ func (a *Node) activate(ctx context.Context, secret []byte) error {
 	st := a.store.with(secret)
 	ctl, err := server.New(ctx, server.Config{
 		Agents: ownNode{own: a.cfg.Own, builds: a.cfg.Unjoined}, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st,
-		Secrets: st, Keys: st, History: a.cfg.History, Log: a.cfg.Log, DialGuest: a.cfg.Own.DialGuest,
+		Secrets: st, Keys: st, History: a.cfg.History, Log: a.cfg.Log, DialGuest: a.cfg.Own.DialGuest, SSHServer: a.cfg.SSHServer,
 		Limits: a.cfg.Limits, Policy: a.cfg.Policy, UploadDir: filepath.Join(a.cfg.Dir, "uploads"),
 		About: cluster.About{Version: a.cfg.Version, Member: a.cfg.Member},
 	})

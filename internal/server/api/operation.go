@@ -165,6 +165,9 @@ func (w *statusWriter) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 	}
+	if status == http.StatusSwitchingProtocols {
+		w.op.record() // the connection may stay open for days, or until a crash
+	}
 	w.ResponseWriter.WriteHeader(status)
 }
 

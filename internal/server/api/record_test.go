@@ -97,7 +97,7 @@ func TestEveryWriteIsAudited(t *testing.T) {
 			w := one.do(method, wildcard.ReplaceAllString(path, missingSandboxID)+"?signature=hunter2", `{"secret":"hunter2"}`, "X-Request-Id", "r1")
 			got := decode[[]client.AuditRecord](t, root.do("GET", "/v1/audit?after="+strconv.FormatInt(last, 10), ""))
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
-			typesThere := r.Pattern == "GET /v1/vms/{id}/console" || strings.HasSuffix(r.Pattern, "/screen") || r.Pattern == "GET /v1/vms/{id}/ports/{port}" || strings.HasSuffix(r.Pattern, "/terminal")
+			typesThere := r.Pattern == "GET /v1/vms/{id}/console" || strings.HasSuffix(r.Pattern, "/screen") || strings.HasSuffix(path, "/ports/{port}") || strings.HasSuffix(path, "/ssh") || strings.HasSuffix(r.Pattern, "/terminal")
 			exports := strings.HasSuffix(path, "/export") || strings.HasSuffix(path, "/work")
 			want := refused || typesThere || exports || method != "GET" && !slices.Contains([]string{
 				"/v1/schedule/explain", "/v1/templates/plan", "/slaves/heartbeat",

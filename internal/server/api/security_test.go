@@ -72,6 +72,7 @@ var effects = map[effect][]string{
 		"GET /v1/watch", "GET /v1/sandboxes/{id}/terminal", "GET /v1/sandboxes/{id}/screen", "GET /v1/sandboxes/{id}/files", "GET /v1/workshops/{id}/participants/{participant}/terminal",
 		"GET /v1/vms/{id}/console", "GET /v1/vms/{id}/screen", "GET /v1/vms/{id}/ports/{port}", "GET /volumecontent/{id}/file", "GET /volumecontent/{id}/tree",
 		"GET /v1/vms/{id}/export", "GET /v1/workshops/{id}/work", "PUT /v1/workshops/{id}/work",
+		"GET /v1/sandboxes/{id}/ports/{port}", "GET /v1/sandboxes/{id}/ssh",
 	},
 	changes: {
 		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback",
@@ -222,6 +223,7 @@ func newSecurityCluster(t *testing.T, receiver string, change func(*server.Confi
 	t.Helper()
 	c := newVMCluster(t, func(cfg *server.Config) {
 		cfg.Outbound.Allowed = []string{strings.TrimPrefix(receiver, "http://")}
+		cfg.SSHServer = func(context.Context) ([]byte, error) { return []byte("program"), nil }
 		cfg.DialGuest = func(context.Context, types.NodeID, types.SandboxID, uint16) (net.Conn, error) {
 			conn, guest := net.Pipe()
 			go func() { _, _ = io.Copy(io.Discard, guest) }()

@@ -1,4 +1,4 @@
-// Package guestio gives the web console access to the terminals and files of a sandbox. The SDKs call the guest agent directly instead.
+// Package guestio gives the API access to the terminals, files, ports and SSH of a sandbox. The SDKs call the guest agent directly instead.
 //
 // It calls the agent over a connection through the sandbox's node, and stores no state. A terminal keeps running when the browser or the
 // server disconnects, and is reattached by its PID. The agent's responses are untrusted and are passed on only as bytes, text and error
@@ -32,11 +32,13 @@ type Connector struct {
 	control *sandboxes.Manager
 	routing *routing.Router
 	dial    Dial
+
+	sshServer sshServer
 }
 
 // New returns a connector for the sandboxes of a cluster. If dial is nil, every connection fails with ErrUnsupported.
-func New(c *sandboxes.Manager, r *routing.Router, dial Dial) *Connector {
-	return &Connector{control: c, routing: r, dial: dial}
+func New(c *sandboxes.Manager, r *routing.Router, dial Dial, readSSHServer ReadBinary) *Connector {
+	return &Connector{control: c, routing: r, dial: dial, sshServer: sshServer{read: readSSHServer}}
 }
 
 // maxMessage limits one message from an agent, in bytes.
@@ -45,6 +47,7 @@ const maxMessage = 16 << 20
 // Guest is a connection to the agent of one sandbox.
 type Guest struct {
 	id      types.SandboxID
+	node    types.NodeID
 	http    *http.Client
 	process processconnect.ProcessClient
 	files   filesystemconnect.FilesystemClient
@@ -81,10 +84,10 @@ func (d *Connector) connect(ctx context.Context, id types.SandboxID, user string
 	}
 	way := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return d.dial(ctx, box.NodeID, id, types.AgentPort)
+			return d.dialAfterSave(ctx, box.NodeID, id, types.AgentPort)
 		},
 	}
-	g := &Guest{id: id, http: &http.Client{Transport: authTransport{next: way, token: d.routing.AgentToken(box), user: user}}}
+	g := &Guest{id: id, node: box.NodeID, http: &http.Client{Transport: authTransport{next: way, token: d.routing.AgentToken(box), user: user}}}
 	g.done = way.CloseIdleConnections
 	g.process = processconnect.NewProcessClient(g.http, agentURL, connect.WithReadMaxBytes(maxMessage))
 	g.files = filesystemconnect.NewFilesystemClient(g.http, agentURL, connect.WithReadMaxBytes(maxMessage))
