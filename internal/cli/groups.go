@@ -13,7 +13,7 @@ func groupCommands(root *cobra.Command) {
 		commands []string
 	}{
 		{"Common commands", []string{"up", "down", "env", "status"}},
-		{"Sandboxes and VMs", []string{"sandbox", "template", "snapshot", "vm", "image", "workshop", "mcp"}},
+		{"Sandboxes and VMs", []string{"sandbox", "template", "snapshot", "vm", "image", "workshop", "mcp", "ssh-config"}},
 		{"Storage and networking", []string{"volume", "storage-class", "migrate-storage", "network", "dns", "secret"}},
 		{"Users and access", []string{"login", "logout", "whoami", "session", "user", "project", "key", "access"}},
 		{"Install and run hosts", []string{"install", "upgrade", "reset", "bundle", "server", "run", "resume", "wait", "prime"}},

@@ -98,6 +98,7 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
       <Panel title={text.connect} wide>
         <div className="form">
           <Command text={shell`cloister sandbox shell ${sandbox.id}`} />
+          <Command text={shell`cloister sandbox ssh ${sandbox.id}`} />
           <Command text={shell`cloister sandbox exec ${sandbox.id} -- python3 --version`} />
           <Command text={shell`cloister sandbox cp ./data ${sandbox.id}:/home/user/data`} />
         </div>
