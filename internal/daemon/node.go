@@ -68,6 +68,7 @@ type nodeRole struct {
 	// vms manages VMs. vmService is its RPC service, which a server in this process calls directly.
 	vms       *vmm.Manager
 	vmService *service.Service
+	emulation *emulationPolicy
 	// commands serves the node's RPCs, and artifacts serves its files and streams.
 	commands, artifacts http.Handler
 }
@@ -108,6 +109,8 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
 		return err
 	}
+	parts.emulation = d.loadEmulationPolicy()
+	cfg.RequireKVM = parts.emulation.set
 	if err := d.buildVMs(ctx, parts, jr, &cfg); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func (d *daemon) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Conf
 	}
 	e, err := qemu.New(qemu.Config{
 		Root: d.path("node", "qemu"), Program: tools.QEMU, Hardware: tools.Hardware, KVM: tools.Accel == vmm.AccelKVM,
-		Kernels: d.cfg.KernelDir, InitBinary: first, Groups: n.engine.Groups(), Logger: d.log,
+		Kernels: d.cfg.KernelDir, InitBinary: first, Groups: n.engine.Groups(), Logger: d.log, MayEmulate: n.emulation.check,
 	})
 	if err != nil {
 		d.log.InfoContext(ctx, "the qemu sandbox engine is unavailable on this node", slog.Any("err", err))

@@ -39,7 +39,7 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 		return err
 	}
 	n.vms, err = vmm.New(ctx, vmm.Config{
-		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory,
+		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check,
 		Dir: d.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: jr, Resolvers: n.network.Resolvers, Logger: d.log,
 		Agent: func() ([]byte, error) {
 			read, err := d.binaries.agent(context.WithoutCancel(ctx))

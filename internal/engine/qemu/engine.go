@@ -42,7 +42,7 @@ type groups interface {
 	Remove(ctx context.Context, name string) error
 }
 
-// Config configures an Engine. All fields except Logger are required.
+// Config configures an Engine. All fields except Logger and MayEmulate are required.
 type Config struct {
 	// Root is the absolute path of the runtime directory.
 	Root string
@@ -51,6 +51,8 @@ type Config struct {
 	Hardware qmp.Hardware
 	// KVM enables hardware virtualization. Without it QEMU emulates the CPU, which is many times slower.
 	KVM bool
+	// MayEmulate returns an error if no guest may start without KVM.
+	MayEmulate func() error
 	// Kernels is the directory that contains boot and lib/modules. It is / for the host's kernels.
 	Kernels string
 	// InitBinary returns the init binary, which must run vminit.Main if vminit.Called.

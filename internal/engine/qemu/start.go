@@ -61,6 +61,11 @@ func (e *Engine) Start(ctx context.Context, spec engine.Spec) error {
 	if err := checkSupported(&spec); err != nil {
 		return fmt.Errorf("start sandbox %s: %w", spec.ID, err)
 	}
+	if !e.cfg.KVM && e.cfg.MayEmulate != nil {
+		if err := e.cfg.MayEmulate(); err != nil {
+			return fmt.Errorf("start sandbox %s: %w", spec.ID, err)
+		}
+	}
 	if done, err := e.startFromSnapshot(ctx, &spec); done {
 		return err
 	}

@@ -31,6 +31,8 @@ type Config struct {
 	Engines []engine.Caps
 	// MissingEngines has the reason for each additional engine that the node lacks.
 	MissingEngines map[string]string
+	// RequireKVM receives the server's setting require-kvm at each registration. It may be nil.
+	RequireKVM func(required bool)
 	// Projects are the only projects that the node serves. The container engine needs at least one.
 	Projects types.Dedication
 	// Address returns the HOST:PORT at which other members can currently reach the node, or "" if they cannot dial it. It may be nil.

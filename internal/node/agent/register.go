@@ -67,6 +67,9 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		a.serverHonorsProjects.Store(resp.GetHonorsProjects())
 		a.artifacts.setEpoch(resp.GetEpoch())
 	}
+	if a.primary && a.cfg.RequireKVM != nil {
+		a.cfg.RequireKVM(resp.GetRequireKvm())
+	}
 	if a.primary && a.guests.sentries != nil {
 		a.guests.sentries.Trust(resp.GetTrustedSentries())
 	}

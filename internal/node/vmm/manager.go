@@ -56,6 +56,8 @@ type Config struct {
 	// MemoryBytes is the physical memory for guests, and MemoryOvercommit the setting overcommit-vm-memory.
 	MemoryBytes      int64
 	MemoryOvercommit float64
+	// MayEmulate returns an error if no VM may start without KVM. It may be nil.
+	MayEmulate func() error
 	// Agent returns the guest agent's binary.
 	Agent  func() ([]byte, error)
 	Logger *slog.Logger

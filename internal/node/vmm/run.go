@@ -89,6 +89,11 @@ func (m *instance) turnOn(ctx context.Context) error {
 	if err := m.checkNotInterrupted(); err != nil {
 		return err
 	}
+	if m.tools.Accel != AccelKVM && m.cfg.MayEmulate != nil {
+		if err := m.cfg.MayEmulate(); err != nil {
+			return err
+		}
+	}
 	rec, _ := m.current()
 	board, cpu, err := m.tools.chooseHardware(&rec, m.restoresMemory())
 	if err != nil {

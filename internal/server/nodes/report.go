@@ -63,7 +63,10 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Type: "node_registered", NodeID: n.ID, Message: fmt.Sprintf("node %s registered", n.Name),
 		Fields: map[string]string{"version": n.Version},
 	})
-	return &nodev1.RegisterResponse{Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true}, nil
+	return &nodev1.RegisterResponse{
+		Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true,
+		RequireKvm: ns.cluster.Limits.RequireKVM,
+	}, nil
 }
 
 // AwaitRegistrations waits for the registrations in flight. A node that was revoked before the call cannot appear after it.

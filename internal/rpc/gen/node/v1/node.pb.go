@@ -290,8 +290,10 @@ type RegisterResponse struct {
 	// The server sends the node only the data of RegisterRequest.projects. Without this, a dedicated node rejects data whose project it
 	// cannot tell.
 	HonorsProjects bool `protobuf:"varint,6,opt,name=honors_projects,json=honorsProjects,proto3" json:"honors_projects,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The server has the setting require-kvm. The node remembers it for the guests that it starts without the server.
+	RequireKvm    bool `protobuf:"varint,7,opt,name=require_kvm,json=requireKvm,proto3" json:"require_kvm,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
@@ -362,6 +364,13 @@ func (x *RegisterResponse) GetEgressCa() string {
 func (x *RegisterResponse) GetHonorsProjects() bool {
 	if x != nil {
 		return x.HonorsProjects
+	}
+	return false
+}
+
+func (x *RegisterResponse) GetRequireKvm() bool {
+	if x != nil {
+		return x.RequireKvm
 	}
 	return false
 }
@@ -988,14 +997,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Engine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
-	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xf1\x01\n" +
+	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x92\x02\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x03R\x05epoch\x12!\n" +
 	"\ftoken_secret\x18\x02 \x01(\fR\vtokenSecret\x123\n" +
 	"\x15acknowledged_sequence\x18\x03 \x01(\x03R\x14acknowledgedSequence\x12)\n" +
 	"\x10trusted_sentries\x18\x04 \x03(\tR\x0ftrustedSentries\x12\x1b\n" +
 	"\tegress_ca\x18\x05 \x01(\tR\begressCa\x12'\n" +
-	"\x0fhonors_projects\x18\x06 \x01(\bR\x0ehonorsProjects\"\xa1\x03\n" +
+	"\x0fhonors_projects\x18\x06 \x01(\bR\x0ehonorsProjects\x12\x1f\n" +
+	"\vrequire_kvm\x18\a \x01(\bR\n" +
+	"requireKvm\"\xa1\x03\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x03R\x05epoch\x12)\n" +
