@@ -45,6 +45,14 @@ func (c *Client) RollbackSandbox(ctx context.Context, id string, in RollbackSand
 	return out, err
 }
 
+// ResizeSandbox reboots a sandbox from its files with other resources. Zero fields are unchanged, and the disk can only grow. The sandbox
+// loses its processes, and keeps its ID, state and timeout.
+func (c *Client) ResizeSandbox(ctx context.Context, id string, in Resources) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPut, sandboxPath(id, "resources"), in, &out)
+	return out, err
+}
+
 // ListSnapshotsOptions selects snapshots. The zero value selects all.
 type ListSnapshotsOptions struct {
 	SandboxID string

@@ -48,6 +48,8 @@ func TestSandboxInMachine(t *testing.T) {
 	if out, code := d.CLI(t.Context(), "sandbox", "create", "--volume", "none:/data"); code == 0 {
 		t.Errorf("a sandbox in a VM was created with a volume: %s", out)
 	}
+	run("", "sandbox", "restart", id, "--disk", "30GiB", "--cpus", "1")
+	run("kept 1 30G", "sandbox", "exec", id, "echo $(cat note; nproc; df -h --output=size / | tail -1)")
 	run("", "sandbox", "kill", id)
 	if processWith(t, id) {
 		t.Errorf("the QEMU of sandbox %s runs after the sandbox was killed", id)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -52,7 +53,28 @@ func (e *Engine) createDisk(ctx context.Context, id types.SandboxID, from string
 	if err := guestdisk.Fill(disk, from); err != nil {
 		return nil, err
 	}
+	extended, err := guestdisk.Extend(disk, bytes-bytes%blockSize)
+	if err == nil && extended {
+		err = growDisk(ctx, disk.Name())
+	}
+	if err != nil {
+		return nil, err
+	}
 	return attachDisk(ctx, disk)
+}
+
+// growDisk grows the file system of an unmounted disk to its size. A mounted one would need CAP_SYS_RESOURCE, which some hosts lack.
+func growDisk(ctx context.Context, path string) error {
+	const corrected = 1                                           // e2fsck's exit code, as after the replay of a journal
+	check := exec.CommandContext(ctx, "e2fsck", "-f", "-p", path) //nolint:gosec // the engine's own file
+	out, err := check.CombinedOutput()
+	if err == nil || check.ProcessState.ExitCode() == corrected {
+		out, err = exec.CommandContext(ctx, "resize2fs", "-f", path).CombinedOutput() //nolint:gosec // as above
+	}
+	if err != nil {
+		return fmt.Errorf("grow the disk: %w: %.300s", err, out)
+	}
+	return nil
 }
 
 // attachDisk waits until a disk has no loop device, and attaches it to a new one.

@@ -73,8 +73,8 @@ func checkCheckpoint(spec *engine.Spec) error {
 		return errdefs.Unsupportedf("it was saved on %.40q: this host is %q", m.Arch, runtime.GOARCH)
 	case err != nil || !info.Mode().IsRegular() || info.Size() != size:
 		return errdefs.Invalidf("%s is missing or does not have the %d bytes that were saved", diskFile, size)
-	case size/blockSize != spec.Limits.DiskBytes/blockSize:
-		return errdefs.Invalidf("its disk has %s: the sandbox's disk limit must be the same, not %s", types.FormatBytes(size), types.FormatBytes(spec.Limits.DiskBytes))
+	case size/blockSize > spec.Limits.DiskBytes/blockSize:
+		return errdefs.Invalidf("its disk has %s: the sandbox's disk limit must be at least that, not %s", types.FormatBytes(size), types.FormatBytes(spec.Limits.DiskBytes))
 	case len(spec.Args) == 0:
 		return errdefs.Invalidf("it contains only files: a command to run is required")
 	}

@@ -252,7 +252,7 @@ func testCheckpointRefused(t *testing.T, m Host) {
 	if other.Checkpoint = dir; has(e, "save_memory") {
 		other.Limits.MemoryBytes *= 2
 	} else {
-		other.Limits.DiskBytes *= 2
+		other.Limits.DiskBytes /= 2
 	}
 	if err := e.Start(timeoutContext(t), other); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("other limits: got %v, want ErrInvalid", err)

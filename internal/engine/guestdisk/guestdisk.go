@@ -100,6 +100,15 @@ func Fill(disk *os.File, from string) error {
 	return nil
 }
 
+// Extend lengthens a disk that is smaller than a size, and reports whether it was. Its file system is unchanged.
+func Extend(disk *os.File, bytes int64) (bool, error) {
+	info, err := disk.Stat()
+	if bytes -= bytes % sector; err != nil || info.Size() >= bytes {
+		return false, err
+	}
+	return true, disk.Truncate(bytes)
+}
+
 // Save copies a disk that nothing writes to into a new file, and flushes it.
 func Save(disk *os.File, path string) (engine.Saved, error) {
 	var saved engine.Saved

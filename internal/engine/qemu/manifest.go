@@ -151,8 +151,8 @@ func (e *Engine) fits(m *manifest, spec *engine.Spec) error {
 		return errdefs.Unsupportedf("it was saved by QEMU %.20s with the machine type %.40q, which this node's QEMU %s does not know", m.Hardware.Version, m.Hardware.MachineType, own.Version)
 	case m.Kind == engine.SaveMemory && m.Limits != spec.Limits:
 		return errdefs.Invalidf("it was saved with limits %+v and cannot be restored with %+v", m.Limits, spec.Limits)
-	case m.Limits.DiskBytes != spec.Limits.DiskBytes:
-		return errdefs.Invalidf("its disk has %s: the sandbox's disk limit must be the same, not %s", types.FormatBytes(m.Limits.DiskBytes), types.FormatBytes(spec.Limits.DiskBytes))
+	case m.Limits.DiskBytes > spec.Limits.DiskBytes:
+		return errdefs.Invalidf("its disk has %s: the sandbox's disk limit must be at least that, not %s", types.FormatBytes(m.Limits.DiskBytes), types.FormatBytes(spec.Limits.DiskBytes))
 	case m.Kind == engine.SaveFiles && len(spec.Args) == 0:
 		return errdefs.Invalidf("it contains only files: a command to run is required")
 	}

@@ -37,6 +37,9 @@ const (
 
 // startOp is the state of one Start call.
 type startOp struct {
+	// extended means that the disk is larger than its file system.
+	extended bool
+
 	e    *Engine
 	spec engine.Spec
 	dir  string
@@ -63,7 +66,7 @@ func (e *Engine) Start(ctx context.Context, spec engine.Spec) error {
 	}
 	if !e.cfg.KVM && e.cfg.MayEmulate != nil {
 		if err := e.cfg.MayEmulate(); err != nil {
-			return fmt.Errorf("start sandbox %s: %w", spec.ID, err)
+			return err
 		}
 	}
 	if done, err := e.startFromSnapshot(ctx, &spec); done {
@@ -197,6 +200,9 @@ func (s *startOp) open(ctx context.Context) error {
 		return err
 	}
 	s.files = append(s.files, disk)
+	if s.extended, err = guestdisk.Extend(disk, s.spec.Limits.DiskBytes); err != nil {
+		return err
+	}
 	if s.net, err = tap.Open(s.spec.NetNS); err != nil {
 		return err
 	}
@@ -267,6 +273,9 @@ func (s *startOp) sendFirstRequest(ctx context.Context, o *initConn) error {
 	_, _ = rand.Read(order.Seed) // never fails
 	if s.net.Address.IsValid() {
 		order.Network = &vminit.Network{Address: s.net.Address, Gateway: s.net.Gateway, MTU: s.net.MTU}
+	}
+	if s.extended {
+		order.GrowDisk = s.spec.Limits.DiskBytes
 	}
 	if s.spec.Hold {
 		s.guest.rec.Pending = order

@@ -133,6 +133,9 @@ func (a *Agent) expirePoint(ctx context.Context, in *instance) error {
 
 // fromRecoveryPoint builds the record of an incoming sandbox whose guest is dead. lost has its latest settings, such as its outbound rules.
 func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, lost *agentv1.Sandbox, generation int64) (*journal.Record, error) {
+	if size := p.GetSandbox().GetResources(); size != nil { // the point may precede a resize
+		lost.Resources = size
+	}
 	p.Sandbox = lost
 	r, err := mv.fromMoveManifest(p, generation)
 	if err != nil {

@@ -53,6 +53,8 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 		return errdefs.NotFoundf("checkpoint %s is not on this node", id)
 	case m.SandboxID != in.id:
 		return errdefs.Invalidf("checkpoint %s does not belong to sandbox %s: a sandbox can only be rolled back to its own checkpoints", id, in.id)
+	case m.Kind == types.CheckpointMemory && m.Resources != in.record().Resources:
+		return errdefs.Conflictf("the snapshot has memory, and the sandbox was resized since, from %s: create a new sandbox from the snapshot", sizeText(m.Resources))
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()

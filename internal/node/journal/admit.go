@@ -103,11 +103,17 @@ func (j *Journal) Fits(request types.Resources) bool {
 
 // FitsWithoutWarm reports whether a sandbox of the given size would be admitted if every warm one were gone.
 func (j *Journal) FitsWithoutWarm(request types.Resources) bool {
+	return j.Shortfall(request, Amount{}) == ""
+}
+
+// Shortfall describes what a sandbox of the given size would lack if every warm one and a further amount were gone, or returns "".
+func (j *Journal) Shortfall(request types.Resources, freed Amount) string {
 	l := j.Totals()
 	l.Allocated = Amount{
-		Sandboxes: l.Allocated.Sandboxes - l.Warm.Sandboxes, Resources: l.Allocated.Resources.Sub(l.Warm.Resources),
+		Sandboxes: l.Allocated.Sandboxes - l.Warm.Sandboxes - freed.Sandboxes, Resources: l.Allocated.Resources.Sub(l.Warm.Resources).Sub(freed.Resources),
 	}
-	return l.shortfall(request, j.opt.MaxSandboxes) == ""
+	l.Warm = Amount{}
+	return l.shortfall(request, j.opt.MaxSandboxes)
 }
 
 func showCores(n int64) string { return fmt.Sprintf("%.2f cores", float64(n)/1000) }

@@ -268,8 +268,8 @@ func checkTransition(old, next *Record) error {
 		return errdefs.Conflictf("sandbox %s is %s and cannot become %s", old.ID, old.State, next.State)
 	case next.Generation < old.Generation:
 		return errdefs.Conflictf("sandbox %s has generation %d, newer than %d", old.ID, old.Generation, next.Generation)
-	case next.Resources != old.Resources:
-		return errdefs.Invalidf("sandbox %s: its resources cannot change", old.ID)
+	case next.Resources != old.Resources && (old.State != types.StatePaused || old.PausedKind != types.CheckpointFiles):
+		return errdefs.Invalidf("sandbox %s: its resources cannot change unless it is paused with its files", old.ID)
 	case next.Warm && !old.Warm:
 		return errdefs.Invalidf("sandbox %s: a claimed sandbox cannot become warm", old.ID)
 	}

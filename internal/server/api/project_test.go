@@ -65,6 +65,7 @@ var bodies = map[string]string{
 	"POST /sandboxes/{id}/connect":           `{"timeout":60}`,
 	"POST /v1/sandboxes/{id}/timeout":        `{"timeout_seconds":60}`,
 	"POST /sandboxes/{id}/timeout":           `{"timeout":60}`,
+	"PUT /v1/sandboxes/{id}/resources":       `{"milli_cpu":500}`,
 	"POST /v1/sandboxes/{id}/rollback":       `{"snapshot":"SNAPSHOT"}`,
 	"POST /v1/templates":                     `{"name":"mine","from_template":"TEMPLATE"}`,
 	"PATCH /v1/templates/{id}":               `{"public":true}`,

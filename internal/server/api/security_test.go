@@ -75,7 +75,7 @@ var effects = map[effect][]string{
 		"GET /v1/sandboxes/{id}/ports/{port}", "GET /v1/sandboxes/{id}/ssh",
 	},
 	changes: {
-		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback",
+		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback", "PUT /v1/sandboxes/{id}/resources",
 		"POST /v1/sandboxes/{id}/recover", "POST /v1/sandboxes/{id}/rotate-token", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}",
 		"POST /v2/sandboxes/{id}/connect", "POST /sandboxes/{id}/connect", "POST /sandboxes/{id}/timeout", "POST /sandboxes/{id}/refreshes", "POST /sandboxes/{id}/pause", "POST /sandboxes/{id}/resume", "DELETE /sandboxes/{id}",
 		"PUT /v1/sandboxes/{id}/egress", "PUT /sandboxes/{id}/network", "POST /secrets/{id}", "DELETE /secrets/{id}", "PUT /v1/secrets/{id}", "DELETE /v1/secrets/{id}",
@@ -145,6 +145,7 @@ var examples = map[string]string{
 	"POST /v1/sandboxes/{id}/fork":           `{"count":1}`,
 	"POST /v1/sandboxes/{id}/snapshots":      `{"name":"NEW"}`,
 	"POST /sandboxes/{id}/snapshots":         `{"name":"NEW"}`,
+	"PUT /v1/sandboxes/{id}/resources": `{"milli_cpu":500}`,
 	"POST /v1/sandboxes/{id}/rollback":       `{"snapshot":"SNAPSHOT"}`,
 	"POST /v1/sandboxes/{id}/timeout":        `{"timeout_seconds":60}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{"deny":["192.0.2.7"]}`,

@@ -36,6 +36,7 @@ func sandboxEvents() []EventType {
 		{"paused", "the sandbox was paused"},
 		{"resumed", "the sandbox was resumed"},
 		{"snapshotted", "a snapshot of the sandbox was taken"},
+		{"resized", "the sandbox got other CPUs, memory or disk"},
 		{"rolled_back", "the sandbox was rolled back to a snapshot"},
 		{"resume_failed", "a drain paused the sandbox to move its volumes, and could not resume it; the message has the reason"},
 		{"moved", "the sandbox was moved to another node"},

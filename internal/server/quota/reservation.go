@@ -124,6 +124,7 @@ func (b *Tracker) reserveExisting(ask Request) {
 		h = sandboxUsage{project: ask.Project, user: ask.User, size: ask.Size}
 	}
 	h.reservations++
+	h.wanted = larger(h.wanted, ask.Size)
 	b.setUsage(ask.Sandbox, h)
 }
 
@@ -173,7 +174,9 @@ func (p *Reservation) free(made types.SandboxID) {
 	b := p.tracker
 	if p.req.Sandbox != "" {
 		h := b.sandboxes[p.req.Sandbox]
-		h.reservations--
+		if h.reservations--; h.reservations == 0 {
+			h.wanted = types.Resources{}
+		}
 		b.setUsage(p.req.Sandbox, h)
 	}
 	if made == "" {

@@ -61,13 +61,19 @@ type sandboxUsage struct {
 	// known is the level according to the index. reservations counts the pending reservations to run it.
 	known        level
 	reservations int
+	// wanted is the largest size of those reservations, which a resize makes larger than size.
+	wanted types.Resources
 }
 
 func (h sandboxUsage) use() types.QuotaUse {
 	if h.reservations > 0 {
-		h.known = all
+		h.known, h.size = all, larger(h.size, h.wanted)
 	}
 	return h.indexed()
+}
+
+func larger(a, b types.Resources) types.Resources {
+	return types.Resources{MilliCPU: max(a.MilliCPU, b.MilliCPU), MemoryBytes: max(a.MemoryBytes, b.MemoryBytes), DiskBytes: max(a.DiskBytes, b.DiskBytes)}
 }
 
 // indexed returns the usage according to the index, without reservations.
@@ -178,7 +184,7 @@ func (b *Tracker) Observe(box *types.Sandbox) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	was, had := b.sandboxes[box.ID]
-	next := sandboxUsage{project: box.Project, user: b.userOf(box), size: box.Resources, saved: box.PausedBytes, known: levelOf(box.State, was.known), reservations: was.reservations}
+	next := sandboxUsage{project: box.Project, user: b.userOf(box), size: box.Resources, saved: box.PausedBytes, known: levelOf(box.State, was.known), reservations: was.reservations, wanted: was.wanted}
 	if next.known == nothing {
 		if !had {
 			return

@@ -9,6 +9,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
 // Rollback restores a running or paused sandbox from one of its own snapshots. Its ID and expiry time are unchanged.
@@ -39,13 +40,7 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 		return types.Sandbox{}, err
 	}
 	defer release()
-	if err := cmp.Or(c.checkGuestStart(&h.Sandbox), c.volumes.CheckResume(&h.Sandbox)); err != nil {
-		return types.Sandbox{}, err
-	}
-	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {
-		return types.Sandbox{}, err
-	}
-	if err := c.narrowPaused(ctx, &h); err != nil {
+	if err := c.prepareNewGuest(ctx, &h); err != nil {
 		return types.Sandbox{}, err
 	}
 	return c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
@@ -60,4 +55,15 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 		c.cluster.Nodes.UpdateLoad(h.Sandbox.NodeID, resp.GetLoad())
 		return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 	})
+}
+
+// prepareNewGuest checks and attaches what a running or paused sandbox needs to start another guest. The caller holds the sandbox's lock.
+func (c *Manager) prepareNewGuest(ctx context.Context, h *cluster.Handle) error {
+	if err := cmp.Or(c.checkGuestStart(&h.Sandbox), c.volumes.CheckResume(&h.Sandbox)); err != nil {
+		return err
+	}
+	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {
+		return err
+	}
+	return c.narrowPaused(ctx, h)
 }

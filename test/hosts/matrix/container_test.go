@@ -26,7 +26,7 @@ func TestMatrixOfContainers(t *testing.T) {
 		t.Run(op.name, func(t *testing.T) {
 			boots := op.effect == restored || op.effect == copied
 			s := f.newSubject(t, slices.DeleteFunc(features(), func(ft feature) bool {
-				return op.refusals[ft.name] != "" || ft.name == inMemory || boots && (ft.name == sharedLock || ft.name == attached)
+				return op.refusals[ft.name] != "" || ft.name == inMemory || boots && ft.needsProcesses()
 			}))
 			result, err := op.run(t, s)
 			must(t, err)

@@ -29,6 +29,8 @@ type operation struct {
 	effect effect
 	// run returns the resulting sandbox: s, or its copy.
 	run func(t *testing.T, s *subject) (*subject, error)
+	// boots means that the result has new processes.
+	boots bool
 	// refusals maps the features that rule the operation out to a part of its error message.
 	refusals map[string]string
 }
@@ -44,6 +46,10 @@ type feature struct {
 	check func(t *testing.T, s, result *subject, e effect)
 }
 
+func (ft feature) needsProcesses() bool {
+	return slices.Contains([]string{inMemory, sharedLock, attached}, ft.name)
+}
+
 // TestMatrix runs each operation on a sandbox that has all features at once. A feature that rules the operation out gets a
 // sandbox of its own, which must be unharmed after the refusal.
 func TestMatrix(t *testing.T) {
@@ -53,7 +59,7 @@ func TestMatrix(t *testing.T) {
 	for _, op := range operations() {
 		t.Run(op.name, func(t *testing.T) {
 			t.Run("done", func(t *testing.T) {
-				s := f.newSubject(t, slices.DeleteFunc(features(), func(ft feature) bool { return op.refusals[ft.name] != "" }))
+				s := f.newSubject(t, slices.DeleteFunc(features(), func(ft feature) bool { return op.refusals[ft.name] != "" || op.boots && ft.needsProcesses() }))
 				result, err := op.run(t, s)
 				if err != nil {
 					t.Fatal(err)

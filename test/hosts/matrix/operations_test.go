@@ -23,6 +23,7 @@ func operations() []operation {
 		{name: "snapshot and create", effect: copied, run: createFromSnapshot, refusals: refuseVolumes("save only its files")},
 		{name: "fork", effect: copied, run: fork, refusals: map[string]string{exclusiveVolume: "is mounted by", sharedLock: "lock"}},
 		{name: "rollback", effect: restored, run: rollback, refusals: refuseVolumes("save only its files")},
+		{name: "resize", effect: restored, run: resize, boots: true},
 		{name: "move", effect: restored, run: move},
 		{name: "reboot", effect: restored, run: reboot},
 		{name: "recovery point", effect: unchanged, run: saveRecoveryPoint},
@@ -96,6 +97,16 @@ func rollback(t *testing.T, s *subject) (*subject, error) {
 	s.want(t, "write", "/var/many/after-the-snapshot", "") // manyFiles would count it
 	_, err = s.api.RollbackSandbox(t.Context(), s.ID, client.RollbackSandboxRequest{Snapshot: snapshot.ID})
 	return s, err
+}
+
+func resize(t *testing.T, s *subject) (*subject, error) {
+	t.Helper()
+	size := s.get(t).Resources
+	if _, err := s.api.ResizeSandbox(t.Context(), s.ID, client.Resources{MemoryBytes: 2 * size.MemoryBytes, DiskBytes: 2 * size.DiskBytes}); err != nil {
+		return nil, err
+	}
+	s.startProbe(t)
+	return s, nil
 }
 
 // move drains the sandbox's node.

@@ -28,6 +28,7 @@ const parts = {
 
 const Snapshot = lazy(() => import('./sandbox/copies').then(all => ({ default: all.SnapshotDialog })))
 const Fork = lazy(() => import('./sandbox/copies').then(all => ({ default: all.ForkDialog })))
+const Resize = lazy(() => import('./sandbox/resize'))
 
 export function SandboxPage() {
   const { id = '' } = useParams({ strict: false })
@@ -70,7 +71,7 @@ export function SandboxPage() {
 
 function Actions({ sandbox }: { sandbox: Schema<'Sandbox'> }) {
   const navigate = useNavigate()
-  const [open, setOpen] = useState<'snapshot' | 'fork'>()
+  const [open, setOpen] = useState<'snapshot' | 'fork' | 'resize'>()
   const running = sandbox.state === 'running'
   const recoverable = ['lost', 'failed'].includes(sandbox.state) && sandbox.recovery_point_at
   const close = () => setOpen(undefined)
@@ -97,12 +98,16 @@ function Actions({ sandbox }: { sandbox: Schema<'Sandbox'> }) {
           <Menu.Item disabled={!running || !sandbox.end_at} onClick={() => void extend(sandbox)}>
             {t.sandboxes.extend}
           </Menu.Item>
+          <Menu.Item disabled={!running && sandbox.state !== 'paused'} onClick={() => setOpen('resize')}>
+            {t.sandboxes.resize}
+          </Menu.Item>
           <Menu.Item color="red" onClick={() => kill(sandbox, () => void navigate({ to: '/sandboxes' }))}>
             {t.sandboxes.kill}
           </Menu.Item>
         </Menu.Dropdown>
       </Menu>
       <Suspense>
+        {open === 'resize' && <Resize sandbox={sandbox} close={close} />}
         {open === 'snapshot' && <Snapshot sandbox={sandbox} close={close} />}
         {open === 'fork' && <Fork sandbox={sandbox} close={close} />}
       </Suspense>

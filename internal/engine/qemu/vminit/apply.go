@@ -25,6 +25,9 @@ func apply(o *Request) error {
 	if o.Hostname != "" {
 		errs = append(errs, wrap("set the hostname", unix.Sethostname([]byte(o.Hostname))))
 	}
+	if o.GrowDisk > 0 {
+		errs = append(errs, growDisk(o.GrowDisk))
+	}
 	if o.Network != nil {
 		errs = append(errs, wrap("set up the network", o.Network.apply()))
 		if len(o.Args) == 0 {

@@ -17,6 +17,8 @@ type Request struct {
 	// Now sets the clock. Seed reseeds the random number generator, so that clones differ.
 	Now  time.Time `json:"now,omitzero"`
 	Seed []byte    `json:"seed,omitempty"`
+	// GrowDisk is the new size of the disk's file system, in bytes.
+	GrowDisk int64 `json:"grow_disk,omitempty"`
 	// Hold flushes and freezes the disk until a request without Hold arrives.
 	Hold bool `json:"hold,omitempty"`
 }

@@ -107,6 +107,13 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Params: []httpio.Param{sandboxParam}, Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "PUT", Path: "/v1/sandboxes/{id}/resources", Handle: h.resize, Permission: rbac.UseProject,
+			ID: "resizeSandbox", Summary: "Reboot a sandbox from its files with other CPUs, memory or disk.",
+			Description: "Omitted fields are unchanged, and the disk can only grow. The sandbox keeps its ID, state and timeout.",
+			Params:  []httpio.Param{sandboxParam},
+			Request: httpio.JSONBody[client.Resources](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/rollback", Handle: h.rollback, Permission: rbac.UseProject,
 			ID: "rollbackSandbox", Summary: "Roll a sandbox back to one of its own snapshots.",
 			Params:  []httpio.Param{sandboxParam},

@@ -107,6 +107,22 @@ func (h *sandboxHandler) rollback(w http.ResponseWriter, r *http.Request) error 
 	return h.write(w, r, http.StatusOK, box)
 }
 
+func (h *sandboxHandler) resize(w http.ResponseWriter, r *http.Request) error {
+	var body client.Resources
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	box, err := h.sandboxes.Resize(r.Context(), id, types.Resources(body))
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
+}
+
 // update changes the metadata.
 func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	id, err := sandboxID(r)

@@ -3938,6 +3938,119 @@ func (x *ResumeRequest) GetInterrupted() bool {
 	return false
 }
 
+type ResizeRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Resources *Resources             `protobuf:"bytes,2,opt,name=resources,proto3" json:"resources,omitempty"`
+	// As in ResumeRequest.
+	Permitted     bool `protobuf:"varint,3,opt,name=permitted,proto3" json:"permitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResizeRequest) Reset() {
+	*x = ResizeRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResizeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResizeRequest) ProtoMessage() {}
+
+func (x *ResizeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResizeRequest.ProtoReflect.Descriptor instead.
+func (*ResizeRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *ResizeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ResizeRequest) GetResources() *Resources {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+func (x *ResizeRequest) GetPermitted() bool {
+	if x != nil {
+		return x.Permitted
+	}
+	return false
+}
+
+type ResizeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	Load          *Load                  `protobuf:"bytes,2,opt,name=load,proto3" json:"load,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResizeResponse) Reset() {
+	*x = ResizeResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResizeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResizeResponse) ProtoMessage() {}
+
+func (x *ResizeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResizeResponse.ProtoReflect.Descriptor instead.
+func (*ResizeResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *ResizeResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
+func (x *ResizeResponse) GetLoad() *Load {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
 type ResumeResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Sandbox *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
@@ -3950,7 +4063,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4075,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4088,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -4010,7 +4123,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4135,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4148,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -4068,7 +4181,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4193,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4206,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -4115,7 +4228,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4127,7 +4240,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4253,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -4174,7 +4287,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4299,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4312,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -4227,7 +4340,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4352,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4365,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -4277,7 +4390,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4289,7 +4402,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4415,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 type CancelBuildRequest struct {
@@ -4314,7 +4427,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4439,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4452,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -4357,7 +4470,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4369,7 +4482,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4382,7 +4495,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 type PutFileRequest struct {
@@ -4400,7 +4513,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4412,7 +4525,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4425,7 +4538,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -4467,7 +4580,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4479,7 +4592,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +4605,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -4534,7 +4647,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4546,7 +4659,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4559,7 +4672,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -4661,7 +4774,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4673,7 +4786,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4686,7 +4799,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 // ImageConfig is an image's configuration, except GuestSettings.
@@ -4703,7 +4816,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4715,7 +4828,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4728,7 +4841,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -4771,7 +4884,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4783,7 +4896,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4796,7 +4909,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -4827,7 +4940,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4839,7 +4952,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4852,7 +4965,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -4901,7 +5014,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4913,7 +5026,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5039,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -5021,7 +5134,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5033,7 +5146,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5046,7 +5159,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Sandbox) GetId() string {
@@ -5342,7 +5455,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5467,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5480,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -5415,7 +5528,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5540,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5553,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -5507,7 +5620,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5519,7 +5632,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5532,7 +5645,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -5604,7 +5717,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5616,7 +5729,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +5742,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -5824,7 +5937,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +5949,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +5962,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -5875,7 +5988,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5887,7 +6000,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5900,7 +6013,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetRequest) GetId() string {
@@ -5919,7 +6032,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +6044,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6057,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -5968,7 +6081,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5980,7 +6093,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5993,7 +6106,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6032,7 +6145,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6044,7 +6157,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6057,7 +6170,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 type SetTimeoutRequest struct {
@@ -6075,7 +6188,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6087,7 +6200,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +6213,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6140,7 +6253,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6152,7 +6265,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6278,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -6185,7 +6298,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6197,7 +6310,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6323,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -6236,7 +6349,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6361,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6374,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -6282,7 +6395,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6294,7 +6407,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6307,7 +6420,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -6333,7 +6446,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6345,7 +6458,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6358,7 +6471,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -6379,7 +6492,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6504,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6517,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -6429,7 +6542,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6441,7 +6554,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6454,7 +6567,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 type EgressLogRequest struct {
@@ -6469,7 +6582,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6594,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6494,7 +6607,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -6539,7 +6652,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6664,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6677,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -6660,7 +6773,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6672,7 +6785,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6685,7 +6798,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -6706,7 +6819,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6831,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6844,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -6772,7 +6885,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6784,7 +6897,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6797,7 +6910,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -6865,7 +6978,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6877,7 +6990,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +7003,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -6911,7 +7024,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6923,7 +7036,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6936,7 +7049,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -6974,7 +7087,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6986,7 +7099,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6999,7 +7112,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7046,7 +7159,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7171,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7184,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7131,7 +7244,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7143,7 +7256,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7156,7 +7269,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -7334,7 +7447,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7346,7 +7459,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7359,7 +7472,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BuildStep) GetType() string {
@@ -7399,7 +7512,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7411,7 +7524,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7424,7 +7537,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -7447,7 +7560,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7459,7 +7572,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7472,7 +7585,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -7537,7 +7650,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7662,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7675,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -7694,7 +7807,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7706,7 +7819,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7719,7 +7832,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -7744,7 +7857,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7756,7 +7869,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7769,7 +7882,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 type ListTemplateImagesRequest struct {
@@ -7780,7 +7893,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +7905,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +7918,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 type ListTemplateImagesResponse struct {
@@ -7817,7 +7930,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7829,7 +7942,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7842,7 +7955,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -7863,7 +7976,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7875,7 +7988,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7888,7 +8001,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -7913,7 +8026,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7925,7 +8038,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7938,7 +8051,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 type ListUnusedImagesResponse struct {
@@ -7951,7 +8064,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7963,7 +8076,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7976,7 +8089,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8003,7 +8116,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8128,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8028,7 +8141,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -8077,7 +8190,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8089,7 +8202,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8102,7 +8215,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -8132,7 +8245,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8144,7 +8257,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8157,7 +8270,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -8189,7 +8302,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8201,7 +8314,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8214,7 +8327,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 type ListImageCopiesRequest struct {
@@ -8225,7 +8338,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8350,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8363,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 type ListImageCopiesResponse struct {
@@ -8263,7 +8376,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8388,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8288,7 +8401,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -8307,7 +8420,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8319,7 +8432,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8332,7 +8445,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -8350,7 +8463,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8362,7 +8475,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8375,7 +8488,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
 }
 
 type Load struct {
@@ -8402,7 +8515,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8414,7 +8527,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8427,7 +8540,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -8527,7 +8640,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8539,7 +8652,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8552,7 +8665,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -8882,7 +8995,14 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"auto_pause\x18\x05 \x01(\bH\x00R\tautoPause\x88\x01\x01\x12\x1c\n" +
 	"\tpermitted\x18\x06 \x01(\bR\tpermitted\x12 \n" +
 	"\vinterrupted\x18\a \x01(\bR\vinterruptedB\r\n" +
-	"\v_auto_pause\"{\n" +
+	"\v_auto_pause\"p\n" +
+	"\rResizeRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
+	"\tresources\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tresources\x12\x1c\n" +
+	"\tpermitted\x18\x03 \x01(\bR\tpermitted\"a\n" +
+	"\x0eResizeResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\"\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"{\n" +
 	"\x0eResumeResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\"\n" +
 	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\x12\x18\n" +
@@ -9327,7 +9447,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xbf\x1a\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xfc\x1a\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -9357,7 +9477,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05Pause\x12\x16.agent.v1.PauseRequest\x1a\x17.agent.v1.PauseResponse\x12;\n" +
 	"\x06Resume\x12\x17.agent.v1.ResumeRequest\x1a\x18.agent.v1.ResumeResponse\x12A\n" +
 	"\bSnapshot\x12\x19.agent.v1.SnapshotRequest\x1a\x1a.agent.v1.SnapshotResponse\x12A\n" +
-	"\bRollback\x12\x19.agent.v1.RollbackRequest\x1a\x1a.agent.v1.RollbackResponse\x12Y\n" +
+	"\bRollback\x12\x19.agent.v1.RollbackRequest\x1a\x1a.agent.v1.RollbackResponse\x12;\n" +
+	"\x06Resize\x12\x17.agent.v1.ResizeRequest\x1a\x18.agent.v1.ResizeResponse\x12Y\n" +
 	"\x10RemoveCheckpoint\x12!.agent.v1.RemoveCheckpointRequest\x1a\".agent.v1.RemoveCheckpointResponse\x128\n" +
 	"\x05Fetch\x12\x16.agent.v1.FetchRequest\x1a\x17.agent.v1.FetchResponse\x128\n" +
 	"\x05Store\x12\x16.agent.v1.StoreRequest\x1a\x17.agent.v1.StoreResponse\x12;\n" +
@@ -9392,7 +9513,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -9455,95 +9576,97 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*PauseRequest)(nil),                 // 58: agent.v1.PauseRequest
 	(*PauseResponse)(nil),                // 59: agent.v1.PauseResponse
 	(*ResumeRequest)(nil),                // 60: agent.v1.ResumeRequest
-	(*ResumeResponse)(nil),               // 61: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),              // 62: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),             // 63: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),              // 64: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),             // 65: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),      // 66: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil),     // 67: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),           // 68: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),          // 69: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),               // 70: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),              // 71: agent.v1.PutFileResponse
-	(*PushRequest)(nil),                  // 72: agent.v1.PushRequest
-	(*PushResponse)(nil),                 // 73: agent.v1.PushResponse
-	(*ImageConfig)(nil),                  // 74: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),         // 75: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),        // 76: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 77: agent.v1.Resources
-	(*Sandbox)(nil),                      // 78: agent.v1.Sandbox
-	(*RecoveryPoint)(nil),                // 79: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 80: agent.v1.EgressRules
-	(*Ports)(nil),                        // 81: agent.v1.Ports
-	(*CreateRequest)(nil),                // 82: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 83: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 84: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 85: agent.v1.GetResponse
-	(*KillRequest)(nil),                  // 86: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 87: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 88: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 89: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 90: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 91: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 92: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 93: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 94: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 95: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 96: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 97: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 98: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 99: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 100: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 101: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 102: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 103: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 104: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 105: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 106: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 107: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 108: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 109: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 110: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 111: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 112: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 113: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 114: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 115: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 116: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 117: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 118: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 119: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 120: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 121: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 122: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 123: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 124: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 125: agent.v1.Load
-	(*HostProblem)(nil),                  // 126: agent.v1.HostProblem
-	nil,                                  // 127: agent.v1.Storage.ParametersEntry
-	nil,                                  // 128: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 129: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 130: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 131: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 132: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 133: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 134: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 135: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 136: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 137: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 138: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 139: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 140: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 141: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 142: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 143: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 144: google.protobuf.Duration
+	(*ResizeRequest)(nil),                // 61: agent.v1.ResizeRequest
+	(*ResizeResponse)(nil),               // 62: agent.v1.ResizeResponse
+	(*ResumeResponse)(nil),               // 63: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),              // 64: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),             // 65: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),              // 66: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),             // 67: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),      // 68: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil),     // 69: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),           // 70: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),          // 71: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),               // 72: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),              // 73: agent.v1.PutFileResponse
+	(*PushRequest)(nil),                  // 74: agent.v1.PushRequest
+	(*PushResponse)(nil),                 // 75: agent.v1.PushResponse
+	(*ImageConfig)(nil),                  // 76: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),         // 77: agent.v1.DescribeImageRequest
+	(*DescribeImageResponse)(nil),        // 78: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 79: agent.v1.Resources
+	(*Sandbox)(nil),                      // 80: agent.v1.Sandbox
+	(*RecoveryPoint)(nil),                // 81: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 82: agent.v1.EgressRules
+	(*Ports)(nil),                        // 83: agent.v1.Ports
+	(*CreateRequest)(nil),                // 84: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 85: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 86: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 87: agent.v1.GetResponse
+	(*KillRequest)(nil),                  // 88: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 89: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 90: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 91: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 92: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 93: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 94: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 95: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 96: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 97: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 98: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 99: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 100: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 101: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 102: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 103: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 104: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 105: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 106: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 107: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 108: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 109: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 110: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 111: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 112: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 113: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 114: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 115: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 116: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 117: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 118: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 119: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 120: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 121: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 122: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 123: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 124: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 125: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 126: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 127: agent.v1.Load
+	(*HostProblem)(nil),                  // 128: agent.v1.HostProblem
+	nil,                                  // 129: agent.v1.Storage.ParametersEntry
+	nil,                                  // 130: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 131: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 132: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 133: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 134: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 135: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 136: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 137: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 138: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 139: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 140: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 141: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 142: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 143: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 144: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 145: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 146: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	143, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	144, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	145, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	146, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -9552,237 +9675,242 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	127, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	129, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	143, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	145, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	144, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	146, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	32,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	77,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	128, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	79,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	130, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	55,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	78,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	78,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	80,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	80,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	55,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	56,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	144, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	144, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	144, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	146, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	146, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	146, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	37,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	125, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	127, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	37,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	32,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	130, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	78,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	78,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	78,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	78,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	125, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	78,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	144, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	132, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	80,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	80,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	80,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	80,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	127, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	80,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	146, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
 	52,  // 45: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	125, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	127, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
 	1,   // 47: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	77,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	143, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	79,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	145, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	56,  // 50: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	131, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	133, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	57,  // 52: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
 	56,  // 53: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
 	1,   // 54: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	78,  // 55: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 56: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	144, // 57: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	78,  // 58: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 59: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	1,   // 60: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	55,  // 61: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	78,  // 62: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 63: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	56,  // 64: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	77,  // 65: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	74,  // 66: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	132, // 67: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	74,  // 68: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	133, // 69: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	77,  // 70: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	2,   // 71: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	77,  // 72: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	134, // 73: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	143, // 74: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	143, // 75: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	143, // 76: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	1,   // 77: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	143, // 78: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	1,   // 79: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	144, // 80: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	144, // 81: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	81,  // 82: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	31,  // 83: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	80,  // 84: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	79,  // 85: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	143, // 86: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	143, // 87: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	143, // 88: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
-	1,   // 89: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	77,  // 90: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	135, // 91: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	136, // 92: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	144, // 93: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	56,  // 94: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	1,   // 95: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	32,  // 96: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	81,  // 97: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	137, // 98: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	31,  // 99: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	80,  // 100: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	78,  // 101: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	125, // 102: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	78,  // 103: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	144, // 104: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	78,  // 105: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	138, // 106: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	78,  // 107: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	80,  // 108: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	78,  // 109: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	143, // 110: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	143, // 111: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	97,  // 112: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	143, // 113: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	143, // 114: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	143, // 115: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	100, // 116: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	143, // 117: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	143, // 118: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	139, // 119: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	103, // 120: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	56,  // 121: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	106, // 122: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	77,  // 123: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	74,  // 124: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	140, // 125: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	56,  // 126: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	80,  // 127: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	141, // 128: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	144, // 129: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 130: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	103, // 131: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	56,  // 132: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	55,  // 133: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	77,  // 134: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	74,  // 135: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	114, // 136: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	32,  // 137: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	142, // 138: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	77,  // 139: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	77,  // 140: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	126, // 141: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 142: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	82,  // 143: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	84,  // 144: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	86,  // 145: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	88,  // 146: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	90,  // 147: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	92,  // 148: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	96,  // 149: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	94,  // 150: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	99,  // 151: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	102, // 152: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	105, // 153: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	108, // 154: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	68,  // 155: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	70,  // 156: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	72,  // 157: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	110, // 158: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	112, // 159: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	115, // 160: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	117, // 161: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	119, // 162: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	121, // 163: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	123, // 164: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	75,  // 165: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	58,  // 166: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	60,  // 167: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	62,  // 168: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	64,  // 169: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	66,  // 170: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	33,  // 171: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	35,  // 172: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	38,  // 173: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	40,  // 174: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	42,  // 175: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	44,  // 176: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	46,  // 177: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	53,  // 178: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	48,  // 179: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	50,  // 180: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 181: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 182: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 183: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 184: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 185: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 186: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	29,  // 187: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 188: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 189: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	83,  // 190: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	85,  // 191: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	87,  // 192: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	89,  // 193: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	91,  // 194: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	93,  // 195: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	98,  // 196: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	95,  // 197: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	101, // 198: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	104, // 199: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	107, // 200: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	109, // 201: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	69,  // 202: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	71,  // 203: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	73,  // 204: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	111, // 205: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	113, // 206: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	116, // 207: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	118, // 208: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	120, // 209: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	122, // 210: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	124, // 211: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	76,  // 212: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	59,  // 213: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	61,  // 214: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	63,  // 215: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	65,  // 216: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	67,  // 217: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	34,  // 218: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	36,  // 219: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	39,  // 220: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	41,  // 221: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	43,  // 222: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	45,  // 223: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	47,  // 224: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	54,  // 225: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	49,  // 226: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	51,  // 227: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 228: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 229: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 230: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 231: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 232: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 233: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	30,  // 234: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 235: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 236: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	190, // [190:237] is the sub-list for method output_type
-	143, // [143:190] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	80,  // 55: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 56: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	146, // 57: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	79,  // 58: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	80,  // 59: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 60: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	80,  // 61: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 62: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	1,   // 63: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	55,  // 64: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	80,  // 65: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 66: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	56,  // 67: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	79,  // 68: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	76,  // 69: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	134, // 70: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	76,  // 71: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	135, // 72: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	79,  // 73: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 74: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	79,  // 75: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	136, // 76: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	145, // 77: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	145, // 78: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	145, // 79: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 80: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	145, // 81: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 82: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	146, // 83: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	146, // 84: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	83,  // 85: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 86: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	82,  // 87: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	81,  // 88: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	145, // 89: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	145, // 90: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	145, // 91: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 92: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	79,  // 93: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	137, // 94: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	138, // 95: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	146, // 96: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	56,  // 97: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 98: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	32,  // 99: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	83,  // 100: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	139, // 101: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 102: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	82,  // 103: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	80,  // 104: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	127, // 105: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	80,  // 106: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	146, // 107: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	80,  // 108: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	140, // 109: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	80,  // 110: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	82,  // 111: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	80,  // 112: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	145, // 113: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	145, // 114: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	99,  // 115: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	145, // 116: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	145, // 117: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	145, // 118: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	102, // 119: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	145, // 120: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	145, // 121: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	141, // 122: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	105, // 123: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	56,  // 124: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	108, // 125: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	79,  // 126: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	76,  // 127: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	142, // 128: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	56,  // 129: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	82,  // 130: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	143, // 131: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	146, // 132: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 133: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	105, // 134: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	56,  // 135: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	55,  // 136: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	79,  // 137: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	76,  // 138: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	116, // 139: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	32,  // 140: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	144, // 141: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	79,  // 142: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	79,  // 143: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	128, // 144: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 145: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	84,  // 146: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	86,  // 147: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	88,  // 148: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	90,  // 149: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	92,  // 150: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	94,  // 151: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	98,  // 152: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	96,  // 153: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	101, // 154: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	104, // 155: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	107, // 156: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	110, // 157: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	70,  // 158: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	72,  // 159: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	74,  // 160: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	112, // 161: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	114, // 162: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	117, // 163: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	119, // 164: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	121, // 165: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	123, // 166: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	125, // 167: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	77,  // 168: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	58,  // 169: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	60,  // 170: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	64,  // 171: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	66,  // 172: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	61,  // 173: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	68,  // 174: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	33,  // 175: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	35,  // 176: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	38,  // 177: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	40,  // 178: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	42,  // 179: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	44,  // 180: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	46,  // 181: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	53,  // 182: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	48,  // 183: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	50,  // 184: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 185: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 186: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 187: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 188: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 189: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 190: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	29,  // 191: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 192: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 193: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	85,  // 194: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	87,  // 195: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	89,  // 196: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	91,  // 197: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	93,  // 198: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	95,  // 199: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	100, // 200: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	97,  // 201: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	103, // 202: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	106, // 203: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	109, // 204: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	111, // 205: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	71,  // 206: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	73,  // 207: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	75,  // 208: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	113, // 209: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	115, // 210: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	118, // 211: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	120, // 212: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	122, // 213: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	124, // 214: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	126, // 215: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	78,  // 216: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	59,  // 217: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	63,  // 218: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	65,  // 219: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	67,  // 220: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	62,  // 221: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	69,  // 222: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	34,  // 223: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	36,  // 224: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	39,  // 225: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	41,  // 226: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	43,  // 227: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	45,  // 228: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	47,  // 229: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	54,  // 230: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	49,  // 231: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	51,  // 232: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 233: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 234: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 235: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 236: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 237: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 238: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	30,  // 239: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 240: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 241: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	194, // [194:242] is the sub-list for method output_type
+	146, // [146:194] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -9797,7 +9925,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   139,
+			NumMessages:   141,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -98,6 +98,8 @@ const (
 	AgentServiceSnapshotProcedure = "/agent.v1.AgentService/Snapshot"
 	// AgentServiceRollbackProcedure is the fully-qualified name of the AgentService's Rollback RPC.
 	AgentServiceRollbackProcedure = "/agent.v1.AgentService/Rollback"
+	// AgentServiceResizeProcedure is the fully-qualified name of the AgentService's Resize RPC.
+	AgentServiceResizeProcedure = "/agent.v1.AgentService/Resize"
 	// AgentServiceRemoveCheckpointProcedure is the fully-qualified name of the AgentService's
 	// RemoveCheckpoint RPC.
 	AgentServiceRemoveCheckpointProcedure = "/agent.v1.AgentService/RemoveCheckpoint"
@@ -206,6 +208,8 @@ type AgentServiceClient interface {
 	Snapshot(context.Context, *v1.SnapshotRequest) (*v1.SnapshotResponse, error)
 	// Rollback restores a running or paused sandbox from one of its own checkpoints. Its ID and expiry time are unchanged.
 	Rollback(context.Context, *v1.RollbackRequest) (*v1.RollbackResponse, error)
+	// Resize reboots a running or paused sandbox from its files with other resources, and returns it to its state.
+	Resize(context.Context, *v1.ResizeRequest) (*v1.ResizeResponse, error)
 	// RemoveCheckpoint deletes a checkpoint as soon as no start is using it. An unknown checkpoint is not an error.
 	RemoveCheckpoint(context.Context, *v1.RemoveCheckpointRequest) (*v1.RemoveCheckpointResponse, error)
 	// Fetch downloads and verifies an image or a checkpoint from a peer or a bucket. It succeeds if the node already has it. Concurrent
@@ -428,6 +432,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("Rollback")),
 			connect.WithClientOptions(opts...),
 		),
+		resize: connect.NewClient[v1.ResizeRequest, v1.ResizeResponse](
+			httpClient,
+			baseURL+AgentServiceResizeProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("Resize")),
+			connect.WithClientOptions(opts...),
+		),
 		removeCheckpoint: connect.NewClient[v1.RemoveCheckpointRequest, v1.RemoveCheckpointResponse](
 			httpClient,
 			baseURL+AgentServiceRemoveCheckpointProcedure,
@@ -580,6 +590,7 @@ type agentServiceClient struct {
 	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
 	snapshot             *connect.Client[v1.SnapshotRequest, v1.SnapshotResponse]
 	rollback             *connect.Client[v1.RollbackRequest, v1.RollbackResponse]
+	resize               *connect.Client[v1.ResizeRequest, v1.ResizeResponse]
 	removeCheckpoint     *connect.Client[v1.RemoveCheckpointRequest, v1.RemoveCheckpointResponse]
 	fetch                *connect.Client[v1.FetchRequest, v1.FetchResponse]
 	store                *connect.Client[v1.StoreRequest, v1.StoreResponse]
@@ -845,6 +856,15 @@ func (c *agentServiceClient) Rollback(ctx context.Context, req *v1.RollbackReque
 	return nil, err
 }
 
+// Resize calls agent.v1.AgentService.Resize.
+func (c *agentServiceClient) Resize(ctx context.Context, req *v1.ResizeRequest) (*v1.ResizeResponse, error) {
+	response, err := c.resize.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // RemoveCheckpoint calls agent.v1.AgentService.RemoveCheckpoint.
 func (c *agentServiceClient) RemoveCheckpoint(ctx context.Context, req *v1.RemoveCheckpointRequest) (*v1.RemoveCheckpointResponse, error) {
 	response, err := c.removeCheckpoint.CallUnary(ctx, connect.NewRequest(req))
@@ -1081,6 +1101,8 @@ type AgentServiceHandler interface {
 	Snapshot(context.Context, *v1.SnapshotRequest) (*v1.SnapshotResponse, error)
 	// Rollback restores a running or paused sandbox from one of its own checkpoints. Its ID and expiry time are unchanged.
 	Rollback(context.Context, *v1.RollbackRequest) (*v1.RollbackResponse, error)
+	// Resize reboots a running or paused sandbox from its files with other resources, and returns it to its state.
+	Resize(context.Context, *v1.ResizeRequest) (*v1.ResizeResponse, error)
 	// RemoveCheckpoint deletes a checkpoint as soon as no start is using it. An unknown checkpoint is not an error.
 	RemoveCheckpoint(context.Context, *v1.RemoveCheckpointRequest) (*v1.RemoveCheckpointResponse, error)
 	// Fetch downloads and verifies an image or a checkpoint from a peer or a bucket. It succeeds if the node already has it. Concurrent
@@ -1299,6 +1321,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("Rollback")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceResizeHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceResizeProcedure,
+		svc.Resize,
+		connect.WithSchema(agentServiceMethods.ByName("Resize")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServiceRemoveCheckpointHandler := connect.NewUnaryHandlerSimple(
 		AgentServiceRemoveCheckpointProcedure,
 		svc.RemoveCheckpoint,
@@ -1475,6 +1503,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceSnapshotHandler.ServeHTTP(w, r)
 		case AgentServiceRollbackProcedure:
 			agentServiceRollbackHandler.ServeHTTP(w, r)
+		case AgentServiceResizeProcedure:
+			agentServiceResizeHandler.ServeHTTP(w, r)
 		case AgentServiceRemoveCheckpointProcedure:
 			agentServiceRemoveCheckpointHandler.ServeHTTP(w, r)
 		case AgentServiceFetchProcedure:
@@ -1630,6 +1660,10 @@ func (UnimplementedAgentServiceHandler) Snapshot(context.Context, *v1.SnapshotRe
 
 func (UnimplementedAgentServiceHandler) Rollback(context.Context, *v1.RollbackRequest) (*v1.RollbackResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.Rollback is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) Resize(context.Context, *v1.ResizeRequest) (*v1.ResizeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.Resize is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) RemoveCheckpoint(context.Context, *v1.RemoveCheckpointRequest) (*v1.RemoveCheckpointResponse, error) {

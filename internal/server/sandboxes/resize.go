@@ -1,0 +1,58 @@
+package sandboxes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+)
+
+// resizeSteps is the greatest number of pauses and resumes in a resize.
+const resizeSteps = 4
+
+// Resize reboots a running or paused sandbox from its files with other resources, on its node. Zero fields are unchanged.
+// Errors: ErrInvalid, ErrNotFound, ErrExhausted if capacity or quota is lacking, ErrUnsupported for an old node, ErrUnavailable.
+func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Resources) (types.Sandbox, error) {
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	if size == (types.Resources{}) {
+		return types.Sandbox{}, errdefs.Invalidf("no resources were specified: set the CPUs, the memory or the disk")
+	}
+	ctx, cancel := context.WithTimeout(ctx, resizeSteps*h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	defer cancel()
+	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
+	if err != nil {
+		return types.Sandbox{}, err
+	}
+	defer release()
+	ask := resumeQuota(&h)
+	ask.Size = cluster.OrElse(size, h.Sandbox.Resources)
+	if err := cluster.CheckResources(ask.Size); err != nil {
+		return types.Sandbox{}, err
+	}
+	if err := c.prepareNewGuest(ctx, &h); err != nil {
+		return types.Sandbox{}, err
+	}
+	return c.cluster.WithQuota(ctx, ask, func() (types.Sandbox, error) {
+		var resp *agentv1.ResizeResponse
+		err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+			resp, err = h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(ask.Size), Permitted: permitted})
+			return err
+		})
+		if errors.Is(err, errdefs.ErrUnsupported) {
+			err = fmt.Errorf("%w; a resize needs a node of version 0.4 or later", err)
+		}
+		if err != nil {
+			return types.Sandbox{}, fmt.Errorf("resize sandbox %s: %w", id, err)
+		}
+		c.cluster.Nodes.UpdateLoad(h.Sandbox.NodeID, resp.GetLoad())
+		return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
+	})
+}
