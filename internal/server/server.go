@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/iam/holders"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
+	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
 	"github.com/cloister-dev/cloister/internal/server/membership"
@@ -153,6 +154,7 @@ type Config struct {
 type Server struct {
 	Cluster    *cluster.Cluster
 	Templates  *templates.Manager
+	Images     *imagecache.Cache
 	Volumes    *volumes.Manager
 	Networks   *networks.Manager
 	VMImages   *vmimages.Manager
@@ -209,6 +211,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.limitRecords(s.Cluster)
 	s.Cluster.Index.Watch(func(e *cluster.Entry) { s.Watch.Sandbox(&e.Sandbox) })
 	s.Templates = templates.New(s.Cluster, cfg.Templates, cfg.UploadDir, keys.uploads)
+	s.Images = imagecache.New(s.Cluster, s.Templates)
 	s.Volumes = volumes.New(s.Cluster, volumes.Config{Records: cfg.Volumes, Classes: cfg.StorageClasses, Secret: keys.volumes, HTTPClient: cfg.NodeFiles})
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
@@ -227,7 +230,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), Rotations: cfg.documents("token-secrets")})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
-	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
+	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
@@ -263,6 +266,7 @@ func (s *Server) loadInjection(ctx context.Context, cfg *Config) (err error) {
 	if err != nil {
 		return err
 	}
+	s.Templates.RegistryLogin = s.Secrets.RegistryLogin
 	if cfg.Lookup == nil {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP
 	}
@@ -313,7 +317,7 @@ const pruneEvery = time.Minute
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(cluster.Automatic(ctx))
 	g.Go(func() error { return s.Templates.Run(ctx) })
-	for _, run := range []func(context.Context){s.Liveness.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Routing.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.Cluster.Lost.Run, s.prune} {
+	for _, run := range []func(context.Context){s.Liveness.Run, s.Images.Run, s.Volumes.Run, s.Membership.Run, s.Projects.Run, s.Webhooks.Run, s.Watch.Run, s.Networks.Run, s.VMImages.Run, s.VMs.Run, s.Workshops.Run, s.Sandboxes.Run, s.Injection.Run, s.Routing.Run, s.Ceilings.Run, s.Migration.Run, s.Nodes.Run, s.Restore.Run, s.Utilization.Run, s.Cluster.Lost.Run, s.prune} {
 		g.Go(func() error { run(ctx); return nil })
 	}
 	if err := g.Wait(); err != nil {

@@ -2,17 +2,15 @@ package e2e_test
 
 import (
 	"compress/gzip"
-	"log/slog"
 	"path/filepath"
 	"testing"
 
-	"github.com/google/go-containerregistry/pkg/authn"
-	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/cloister-dev/cloister/test/harness"
+	"github.com/cloister-dev/cloister/test/registry"
 )
 
 // slimDebian archives a sandbox's files without the tools, the account and the permissions of a template.
@@ -50,7 +48,6 @@ func serveSlimDebian(t *testing.T, d *harness.Daemon) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ref := serve(t, registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))) + "/slim:latest"
-	push(t, ref, img, authn.Anonymous)
+	ref := registry.New(t, "").Push("slim:latest", img)
 	return ref
 }

@@ -62,7 +62,7 @@ func unitParts() []part {
 			// Each of these links most of the product.
 			"internal/cli/...", "internal/daemon/...", "internal/installer/...",
 			// Each of these compiles most of the server again.
-			"internal/server/iam/users", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
+			"internal/server/iam/users", "internal/server/imagecache", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
 		),
 	}
 }

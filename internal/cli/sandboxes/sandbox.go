@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -183,6 +184,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 // createFlags are the flags of `sandbox create`.
 type createFlags struct {
 	template      string
+	image         string
 	metadata, env []string
 	volumes       []string
 	network, name string
@@ -201,6 +203,12 @@ type createFlags struct {
 func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	fl := c.Flags()
 	fl.StringVarP(&f.template, "template", "t", "", "template `name` or ID (default: the server's default template)")
+	fl.Func("image", "start from this `IMAGE` in a registry instead of a template, such as python:3.13", func(text string) error {
+		image, err := imagename.Parse(text)
+		f.image = image.String()
+		return err
+	})
+	c.MarkFlagsMutuallyExclusive("template", "image")
 	fl.StringArrayVarP(&f.metadata, "metadata", "m", nil, "metadata, as `KEY=VALUE` (repeatable)")
 	fl.StringArrayVarP(&f.env, "env", "e", nil, "environment variable, as `KEY=VALUE` (repeatable)")
 	fl.StringArrayVar(&f.volumes, "volume", nil, "mount a volume, as `NAME:PATH`, or NAME:PATH:ro for read-only (repeatable)")
@@ -228,7 +236,7 @@ func wireSeconds(d time.Duration) int64 {
 }
 
 func (f *createFlags) request() (client.CreateSandboxRequest, error) {
-	req := client.CreateSandboxRequest{Template: f.template, TimeoutSeconds: wireSeconds(f.timeout)}
+	req := client.CreateSandboxRequest{Template: cmp.Or(f.image, f.template), TimeoutSeconds: wireSeconds(f.timeout)}
 	if f.timeout < 0 || (f.timeout > 0 && f.timeout < time.Second) {
 		return req, &command.UsageError{Err: fmt.Errorf("timeout %s: must be 0 (never) or at least 1s", f.timeout)}
 	}
@@ -292,6 +300,7 @@ func (sc sandboxCommands) sandboxCreate() *cobra.Command {
 		Use:   "create",
 		Short: "Create a sandbox and print its ID",
 		Example: "  cloister sandbox create\n" +
+			"  cloister sandbox create --image python:3.13\n" +
 			"  cloister sandbox create --timeout 1h --memory 1GiB -m user=ada",
 		Args: command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -301,6 +310,9 @@ func (sc sandboxCommands) sandboxCreate() *cobra.Command {
 			}
 			req, err := flags.request()
 			if err != nil {
+				return err
+			}
+			if err := sc.awaitImage(c.Context(), cn, req.Template); err != nil {
 				return err
 			}
 			s, err := cn.API.CreateSandbox(c.Context(), req)

@@ -29,21 +29,17 @@ func (sc secretCommands) secretCommand() *cobra.Command {
 	}, sc.create(), sc.list(), sc.rotate(), sc.remove())
 }
 
-// storeSecret sends a value. hosts is a comma-separated list, or empty.
-type storeSecret func(ctx context.Context, api *client.Client, name, value, hosts string) (client.Secret, error)
+// storeSecret sends a value. metadata has the keys that the flags set.
+type storeSecret func(ctx context.Context, api *client.Client, name, value string, metadata map[string]string) (client.Secret, error)
 
 func (sc secretCommands) create() *cobra.Command {
 	return sc.withValue(&cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a secret from standard input",
 		Long:    "Create a secret from standard input, without white space at either end. No command or API route returns the value.",
-		Example: "  cloister secret create github --host api.github.com < token.txt",
-	}, func(ctx context.Context, api *client.Client, name, value, hosts string) (client.Secret, error) {
-		req := client.CreateSecretRequest{Name: name, Value: value}
-		if hosts != "" {
-			req.Metadata = map[string]string{client.SecretHostsKey: hosts}
-		}
-		return api.CreateSecret(ctx, req)
+		Example: "  cloister secret create github --host api.github.com < token.txt\n  cloister secret create ghcr --registry ghcr.io --username ada < token.txt",
+	}, func(ctx context.Context, api *client.Client, name, value string, metadata map[string]string) (client.Secret, error) {
+		return api.CreateSecret(ctx, client.CreateSecretRequest{Name: name, Value: value, Metadata: metadata})
 	})
 }
 
@@ -54,16 +50,16 @@ func (sc secretCommands) rotate() *cobra.Command {
 		Long:              "Replace a secret's value from standard input. Running sandboxes use it from their next request.\n\nWithout --host, the secret retains its hosts.",
 		Example:           "  cloister secret rotate github < token.txt",
 		ValidArgsFunction: sc.Complete(1, secretNames),
-	}, func(ctx context.Context, api *client.Client, name, value, hosts string) (client.Secret, error) {
+	}, func(ctx context.Context, api *client.Client, name, value string, metadata map[string]string) (client.Secret, error) {
 		req := client.RotateSecretRequest{Value: value}
-		if hosts != "" {
+		if len(metadata) > 0 {
 			s, err := api.GetSecret(ctx, name)
 			if err != nil {
 				return s, err
 			}
 			req.Metadata = make(map[string]string)
 			maps.Copy(req.Metadata, s.Metadata)
-			req.Metadata[client.SecretHostsKey] = hosts
+			maps.Copy(req.Metadata, metadata)
 		}
 		return api.RotateSecret(ctx, name, req)
 	})
@@ -73,6 +69,12 @@ func (sc secretCommands) rotate() *cobra.Command {
 func (sc secretCommands) withValue(c *cobra.Command, store storeSecret) *cobra.Command {
 	var hosts []string
 	config.RestrictionVar(c.Flags(), &hosts, "host", "send the secret only to these `HOSTS`, such as api.example.org or *.example.org; * means any")
+	metadata := map[string]string{}
+	set := func(key string) func(string) error {
+		return func(value string) error { metadata[key] = value; return nil }
+	}
+	c.Flags().Func("registry", "use the secret only as the password for pulls from this `HOST`, such as ghcr.io or docker.io", set(client.SecretRegistryKey))
+	c.Flags().Func("username", "user `name` for --registry", set(client.SecretUsernameKey))
 	c.Args = command.Exactly(1, "one secret name")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		cn, err := sc.Target.Connect()
@@ -83,7 +85,10 @@ func (sc secretCommands) withValue(c *cobra.Command, store storeSecret) *cobra.C
 		if err != nil {
 			return fmt.Errorf("read the value: %w", err)
 		}
-		s, err := store(c.Context(), cn.API, args[0], value, strings.Join(hosts, ","))
+		if len(hosts) > 0 {
+			metadata[client.SecretHostsKey] = strings.Join(hosts, ",")
+		}
+		s, err := store(c.Context(), cn.API, args[0], value, metadata)
 		if err != nil {
 			return cn.Check(err)
 		}
@@ -143,7 +148,11 @@ func (sc secretCommands) remove() *cobra.Command {
 
 func secretRows(w io.Writer, all []client.Secret) {
 	command.ProjectRows(w, []string{"NAME", "VERSION", "HOSTS", "UPDATED"}, all, func(s client.Secret) string { return s.Project }, func(s client.Secret) []string {
-		return []string{s.Name, strconv.FormatInt(s.Version, 10), cmp.Or(s.Metadata[client.SecretHostsKey], "*"), command.Ago(s.UpdatedAt)}
+		hosts := cmp.Or(s.Metadata[client.SecretHostsKey], "*")
+		if registry := s.Metadata[client.SecretRegistryKey]; registry != "" {
+			hosts = "registry " + registry
+		}
+		return []string{s.Name, strconv.FormatInt(s.Version, 10), hosts, command.Ago(s.UpdatedAt)}
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -229,16 +230,20 @@ func (tc templateCommands) templatePull() *cobra.Command {
 	var req client.CreateTemplateRequest
 	var res resourceFlags
 	c := &cobra.Command{
-		Use:   "pull SOURCE --name NAME",
+		Use:   "pull SOURCE [--name NAME]",
 		Short: "Import a template from a registry or archive",
 		Long: "Import a template that `template push` exported, from this or another cluster.\n\n" +
 			"SOURCE is a registry reference (registry.example.org/app:1), oci:PATH or docker-archive:PATH. PATH\n" +
-			"is on the daemon's host.",
-		Example: "  cloister template pull registry.example.org/app:1 --name app",
+			"is on the daemon's host.\n\n" +
+			"docker://IMAGE without flags fetches or updates the cached image that `sandbox create --image` uses.",
+		Example: "  cloister template pull registry.example.org/app:1 --name app\n  cloister template pull docker://python:3.13",
 		Args:    command.Exactly(1, "one source"),
 		RunE: func(c *cobra.Command, args []string) (err error) {
+			if req.Name+req.Username+req.Password == "" && res == (resourceFlags{}) && imagename.Has(args[0]) {
+				return tc.refreshImage(c.Context(), args[0])
+			}
 			if req.Name == "" {
-				return &command.UsageError{Err: fmt.Errorf("template pull %s: --name is required", args[0])}
+				return &command.UsageError{Err: fmt.Errorf("template pull %s: --name is required, except for docker://IMAGE without flags", args[0])}
 			}
 			req.Sources = args
 			if req.Resources, err = res.read(); err != nil {

@@ -270,14 +270,18 @@ func (tc templateCommands) followBuild(ctx context.Context, cn *clientconn.Conn,
 			return last, ctx.Err()
 		}
 		last = b
-		show.Update(stepName(b.Step), b.Progress)
-		for _, e := range b.Entries {
-			for line := range strings.Lines(e.Message) {
-				show.Line(clientconn.Printable(strings.ReplaceAll(strings.TrimRight(line, " \t\r\n"), "\t", "    ")))
-			}
-		}
+		showBuild(show, &b)
 	}
 	return last, nil
+}
+
+func showBuild(show *command.Progress, b *client.Build) {
+	show.Update(stepName(b.Step), b.Progress)
+	for _, e := range b.Entries {
+		for line := range strings.Lines(e.Message) {
+			show.Line(clientconn.Printable(strings.ReplaceAll(strings.TrimRight(line, " \t\r\n"), "\t", "    ")))
+		}
+	}
 }
 
 // stepName prefixes a step number with "step".

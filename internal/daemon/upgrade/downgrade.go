@@ -155,11 +155,15 @@ func (d *downgrade) checkRules(ctx context.Context) error {
 		d.add(4, t.Engine == string(types.EngineContainer), Loss{"template", t.Project, t.ID, "cannot start sandboxes until it has another engine and is rebuilt"})
 		d.add(3, restricts(t.Egress), Loss{"template", t.Project, t.ID, "gives new sandboxes internet access"})
 	}
+	secrets, secretsErr := d.api.ListSecrets(ctx)
+	for _, s := range secrets {
+		d.add(4, s.Metadata[client.SecretRegistryKey] != "", Loss{"secret", s.Project, s.Name, "is a registry password, and becomes usable by sandboxes"})
+	}
 	workshops, err := d.api.ListWorkshops(ctx)
 	for _, w := range workshops {
 		d.add(3, restricts(w.Egress), Loss{"workshop", w.Project, w.Name, "gives participants internet access"})
 	}
-	return errors.Join(projectsErr, templatesErr, err)
+	return errors.Join(projectsErr, templatesErr, secretsErr, err)
 }
 
 func (d *downgrade) checkSandboxes(ctx context.Context) error {

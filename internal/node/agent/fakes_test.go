@@ -361,3 +361,7 @@ func (s *fakeServer) lastLoad() *agentv1.Load {
 }
 
 var errTest = errors.New("as the test wants it")
+
+func (*fakeImages) Resolve(context.Context, image.Request) (string, error) {
+	return "", errdefs.Unsupportedf("the fake has no registry")
+}

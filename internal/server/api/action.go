@@ -47,7 +47,7 @@ func actionOf(pattern string, need rbac.Permissions) rbac.Action {
 		a.Verb = rbac.See
 	case last == "tags", pattern == "POST /secrets/{id}", method == http.MethodPut, method == http.MethodPatch:
 		a.Verb = "change"
-	case last == "builds", last == "plan", last == "fork":
+	case last == "builds", last == "plan", pattern == "POST /v1/templates/pull", last == "fork":
 		a.Verb = "create"
 	case a.Resource == "vms" && last == "snapshots":
 		a.Verb = "change" // a disk snapshot is part of the VM

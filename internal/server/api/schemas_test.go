@@ -140,6 +140,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.RenewCertificatesRequest]():  "RenewCertificates",
 	reflect.TypeFor[client.Resources]():                 "Resources",
 	reflect.TypeFor[client.ResumeSandboxRequest]():      "ResumeSandbox",
+	reflect.TypeFor[client.PullImageRequest]():          "PullImage",
 	reflect.TypeFor[client.RollbackSandboxRequest]():    "RollbackSandbox",
 	reflect.TypeFor[client.RotateCARequest]():           "RotateAuthority",
 	reflect.TypeFor[client.Sandbox]():                   "Sandbox",

@@ -56,7 +56,7 @@ var effects = map[effect][]string{
 		"GET /v1/images/{id}/export", "GET /v1/workshops/{id}/place/work", "GET /v1/workshops/{id}/place/handout", // downloads that the tenant of these tests cannot keep open
 		"GET /v1/volumes", "GET /v1/volumes/{id}", "GET /volumes", "GET /volumes/{id}", "GET /volumecontent/{id}/dir", "GET /volumecontent/{id}/path", "GET /v1/storage-classes",
 		"GET /v1/networks", "GET /v1/networks/{name}", "GET /v1/snapshots", "GET /snapshots",
-		"GET /v1/builtin-templates", "GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
+		"GET /v1/builtin-templates", "GET /v1/templates", "GET /v1/templates/{id}", "POST /v1/templates/plan", "POST /v1/templates/pull", "GET /v1/builds/{id}", "GET /v1/files/{hash}",
 		"GET /templates", "GET /v2/templates", "GET /templates/{id}", "GET /templates/{id}/{part}", "GET /templates/{id}/files/{hash}",
 		"GET /templates/{id}/builds/{build}/status", "GET /templates/{id}/builds/{build}/logs", "GET /teams", "GET /teams/{id}/metrics", "GET /teams/{id}/metrics/max",
 		"GET /v1/keys", "GET /v1/keys/{id}", "GET /api-keys", "GET /v1/own/keys", "GET /v1/sessions", "GET /v1/users", "GET /v1/users/{name}", "GET /v1/users/{name}/access",
@@ -145,7 +145,7 @@ var examples = map[string]string{
 	"POST /v1/sandboxes/{id}/fork":           `{"count":1}`,
 	"POST /v1/sandboxes/{id}/snapshots":      `{"name":"NEW"}`,
 	"POST /sandboxes/{id}/snapshots":         `{"name":"NEW"}`,
-	"PUT /v1/sandboxes/{id}/resources": `{"milli_cpu":500}`,
+	"PUT /v1/sandboxes/{id}/resources":       `{"milli_cpu":500}`,
 	"POST /v1/sandboxes/{id}/rollback":       `{"snapshot":"SNAPSHOT"}`,
 	"POST /v1/sandboxes/{id}/timeout":        `{"timeout_seconds":60}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{"deny":["192.0.2.7"]}`,

@@ -9,10 +9,12 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/quota"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
@@ -24,7 +26,7 @@ import (
 //
 // The hash of its JSON encoding is stored with an idempotency key, so the JSON names and the order of the fields must not change.
 type CreateRequest struct {
-	// Template is a name or ID. The default is "base".
+	// Template is a name, an ID or an image name. The default is "base".
 	Template string            `json:"Template"`
 	Metadata map[string]string `json:"Metadata"`
 	Env      map[string]string `json:"Env"`
@@ -57,6 +59,8 @@ type CreateRequest struct {
 	Reserve string `json:"-"`
 	// Seat is the value of types.KeySeat, which is ignored in Metadata.
 	Seat string `json:"-"`
+	// Puller is the caller, for a template that is an image name.
+	Puller imagecache.Caller `json:"-"`
 }
 
 // Create starts a sandbox on the best node that accepts it, and returns it running.
@@ -134,7 +138,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err := errors.Join(c.validate(req), c.networks.Check(ctx, req.Metadata)); err != nil {
 		return createSpec{}, err
 	}
-	template, build, err := c.templates.ResolveOrInstall(ctx, req.Template)
+	template, build, err := c.resolveTemplate(ctx, req)
 	if err != nil {
 		return createSpec{}, err
 	}
@@ -167,6 +171,13 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	}
 	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
 	return createSpec{request: ask, msg: msg, template: template.ID, build: build.ID, volumes: *vols, injection: inject}, nil
+}
+
+func (c *Manager) resolveTemplate(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {
+	if imagename.Has(req.Template) {
+		return c.images.Resolve(ctx, req.Template, req.Puller)
+	}
+	return c.templates.ResolveOrInstall(ctx, req.Template)
 }
 
 // createQuota returns the quota request for a new sandbox.

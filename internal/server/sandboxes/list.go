@@ -149,7 +149,7 @@ func (c *Manager) matcher(ctx context.Context, q ListQuery) (matcher, error) {
 	if q.Template == "" {
 		return m, nil
 	}
-	name, err := templates.ParseName(q.Template)
+	name, err := templates.ParseRef(q.Template)
 	if err != nil {
 		return matcher{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/routing"
@@ -24,6 +25,7 @@ import (
 type Manager struct {
 	cluster   *cluster.Cluster
 	templates *templates.Manager
+	images    *imagecache.Cache
 	volumes   *volumes.Manager
 	routing   *routing.Router
 	networks  *networks.Manager
@@ -48,6 +50,7 @@ type Manager struct {
 type Config struct {
 	Cluster   *cluster.Cluster
 	Templates *templates.Manager
+	Images    *imagecache.Cache
 	Volumes   *volumes.Manager
 	Networks  *networks.Manager
 	Routing   *routing.Router
@@ -58,7 +61,7 @@ type Config struct {
 // New returns a sandbox manager.
 func New(cfg Config) *Manager {
 	return &Manager{
-		cluster: cfg.Cluster, templates: cfg.Templates, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
+		cluster: cfg.Cluster, templates: cfg.Templates, images: cfg.Images, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
 		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
 	}
 }

@@ -1,6 +1,8 @@
 package secrets
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,7 +66,7 @@ func (r *record) check() error {
 		if key == "" || len(key) > maxMetadataKey || len(value) > maxMetadataValue {
 			return errdefs.Invalidf("metadata %.40q: a key must have 1 to %d bytes, and a value at most %d", key, maxMetadataKey, maxMetadataValue)
 		}
-		if key != KeyHosts && strings.HasPrefix(strings.ToLower(strings.TrimSpace(key)), "cloister.dev") {
+		if !slices.Contains(reservedKeys(), key) && strings.HasPrefix(strings.ToLower(strings.TrimSpace(key)), "cloister.dev") {
 			return errdefs.Invalidf("unknown metadata key %q: did you mean %s?", key, KeyHosts)
 		}
 		size += len(key) + len(value)
@@ -73,7 +75,7 @@ func (r *record) check() error {
 		return errdefs.Invalidf("%d metadata entries with %d bytes: the limits are %d entries and %d bytes", len(r.Metadata), size, maxMetadataEntries, maxMetadataBytes)
 	}
 	_, err := r.hosts()
-	return err
+	return cmp.Or(err, r.checkLogin())
 }
 
 // hosts returns the canonical patterns of the hosts that may receive the secret.

@@ -1,4 +1,4 @@
-// Package secrets stores the secrets of projects. Only Value returns a secret's value, and no API route may expose it.
+// Package secrets stores the secrets of projects. Only Value and RegistryLogin return a secret's value, and no API route may expose it.
 //
 // A Manager is safe for concurrent use. Lock order: writeMu, which is held across writes to the store, then mu, which guards the cache.
 package secrets
@@ -102,6 +102,9 @@ func (m *Manager) Value(p types.Project, name, pattern string) (string, error) {
 	if !ok {
 		return "", notFound(name)
 	}
+	if r.Metadata[KeyRegistry] != "" {
+		return "", errdefs.Deniedf("secret %q is a registry password, which sandboxes cannot use", name)
+	}
 	hosts, err := r.hosts()
 	if err != nil || !slices.ContainsFunc(hosts, func(h string) bool { return types.PatternCovers(h, pattern) }) {
 		return "", errdefs.Deniedf("secret %q is bound to other hosts than %s", name, pattern)
@@ -131,7 +134,7 @@ func (m *Manager) Create(ctx context.Context, name, value string, metadata map[s
 	})
 }
 
-// Rotate replaces a secret's value and, unless metadata is nil, its metadata. KeyHosts stays unless metadata has it. Metadata cannot change
+// Rotate replaces a secret's value and, unless metadata is nil, its metadata. A reserved key stays unless metadata has it. Metadata cannot change
 // without the value, so no caller can unbind a value that it does not know. Errors: ErrInvalid, ErrNotFound.
 func (m *Manager) Rotate(ctx context.Context, ref, value string, metadata map[string]string) (Secret, error) {
 	return m.write(ctx, func() (Secret, error) {
@@ -141,9 +144,12 @@ func (m *Manager) Rotate(ctx context.Context, ref, value string, metadata map[st
 		}
 		s.Version, s.UpdatedAt = s.Version+1, time.Now().UTC()
 		if metadata != nil {
-			hosts, bound := s.Metadata[KeyHosts]
-			if s.Metadata = make(map[string]string); bound {
-				s.Metadata[KeyHosts] = hosts
+			old := s.Metadata
+			s.Metadata = make(map[string]string)
+			for _, key := range reservedKeys() {
+				if value, ok := old[key]; ok {
+					s.Metadata[key] = value
+				}
 			}
 			maps.Copy(s.Metadata, metadata)
 		}

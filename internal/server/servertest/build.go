@@ -2,6 +2,7 @@ package servertest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ type builds struct {
 	files  map[string]*file
 	// said has the responses of DescribeImage, by source and by digest.
 	said map[string]*agentv1.DescribeImageResponse
+	// tags has the registry's digest for each image name. Until SetTag is called, the node is too old to look them up.
+	tags map[string]string
 	// refs has the templates for which the node has built each image.
 	refs map[string][]string
 	// unreachable makes every build from a registry fail immediately.
@@ -104,6 +107,30 @@ func begun(step string) *agentv1.GetBuildResponse {
 		State: agentv1.BuildState_BUILD_STATE_BUILDING, Step: "fetch", Progress: 0.25,
 		Entries: []*agentv1.LogEntry{{Time: timestamppb.Now(), Level: "info", Message: step}},
 	}
+}
+
+// SetTag sets the digest that the registry has for an image name.
+func (nb *NodeBuilds) SetTag(image, digest string) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	if nb.builds.tags == nil {
+		nb.builds.tags = make(map[string]string)
+	}
+	nb.builds.tags[image] = digest
+}
+
+// ResolveImage implements agent.v1.
+func (nb *NodeBuilds) ResolveImage(_ context.Context, req *agentv1.ResolveImageRequest) (*agentv1.ResolveImageResponse, error) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	digest := nb.builds.tags[req.GetSource()]
+	switch {
+	case nb.builds.tags == nil:
+		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("404 Not Found"))
+	case digest == "":
+		return nil, connect.NewError(connect.CodeNotFound, errors.New("the registry has no such image"))
+	}
+	return &agentv1.ResolveImageResponse{Digest: digest}, nil
 }
 
 // SetDescription sets the response of DescribeImage for a source or digest.

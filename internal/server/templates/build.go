@@ -272,6 +272,8 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 	if r.Steps, err = c.ownFiles(ctx, r.Steps); err != nil {
 		return task{}, err
 	}
+	substitutable := r.fromDefaultBase() && !IsImage(&t)
+	r = c.withLogin(t.Project, r)
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
 	engine := t.Engine
 	if next.message.Shared = belongsToCluster(&t); !next.message.GetShared() { // no default applies to a template of all projects
@@ -291,7 +293,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 			inherit(next.message, base)
 		}
 	}
-	if r.fromDefaultBase() {
+	if substitutable {
 		if _, b, err := c.ResolveBuild(ctx, DefaultTemplate); err == nil && b.ID != id {
 			next.substitute = &b
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 )
 
 // isDefault reports whether t is the default template, which applies in every project that has no template of that name.
@@ -32,6 +33,9 @@ func MayStore(node types.Dedication, t *types.Template) bool {
 // find resolves a name or ID for a request. It prefers the request's project, and falls back to a template that another project shares,
 // redacted by asShared. Errors: ErrNotFound.
 func (ts *templates) find(ctx context.Context, key string) (types.Template, error) {
+	if imagename.Has(key) { // no other project decides what an image name starts
+		return ts.Records.Template(ctx, types.ScopeOf(ctx).Project().NameKey(key))
+	}
 	t, err := ts.lookup(ctx, key)
 	switch {
 	case err == nil && types.ScopeOf(ctx).Sees(t.Project):
@@ -63,6 +67,9 @@ func (ts *templates) findShared(ctx context.Context, key string) (types.Template
 
 // findOwn resolves a name or ID within the request's project. Errors: ErrNotFound.
 func (ts *templates) findOwn(ctx context.Context, key string) (types.Template, error) {
+	if imagename.Has(key) {
+		return ts.find(ctx, key)
+	}
 	t, err := ts.lookup(ctx, key)
 	if err == nil && !types.ScopeOf(ctx).Sees(t.Project) {
 		return types.Template{}, noTemplate(key)

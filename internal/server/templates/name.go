@@ -6,6 +6,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 )
 
 const maxNameLen = 128
@@ -32,6 +33,15 @@ func normalTags(tags []string) []string {
 		out = append(out, NormalTag(tag))
 	}
 	return out
+}
+
+// ParseRef is ParseName for a template that is read or deleted. It also accepts an image name, which is the whole alias of its template.
+func ParseRef(s string) (Name, error) {
+	if !imagename.Has(s) {
+		return ParseName(s)
+	}
+	image, err := imagename.Parse(s)
+	return Name{Alias: image.String(), Tag: types.DefaultTag}, err
 }
 
 // ParseName parses [namespace/]alias[:tag], ignoring case. A template ID parses as an alias.

@@ -103,7 +103,7 @@ func (g *cache) invalidate() {
 // Resolve returns the template for a name or ID in the request's project, ignoring the tag. Errors: ErrInvalid for a malformed name,
 // ErrNotFound.
 func (c *Manager) Resolve(ctx context.Context, ref string) (types.Template, Name, error) {
-	name, err := ParseName(ref)
+	name, err := ParseRef(ref)
 	if err != nil {
 		return types.Template{}, Name{}, err
 	}
@@ -141,7 +141,7 @@ func (c *Manager) resolveNamed(ctx context.Context, ref string) (types.Template,
 		return t, b, nil
 	}
 	// A shared template stays usable until the project's own template of that name has a ready build.
-	if t.Project != "" && !hasReadyBuild(&t) {
+	if t.Project != "" && !hasReadyBuild(&t) && !IsImage(&t) {
 		if shared, err := c.findShared(ctx, name.Key()); err == nil {
 			if b, ok := readyBuild(&shared, name.Tag); ok {
 				return shared, b, nil
@@ -166,12 +166,12 @@ func readyBuild(t *types.Template, tag string) (types.Build, bool) {
 
 // NameFor returns the name by which ref refers to a template. If ref is an ID, it returns the template's primary name.
 func NameFor(t types.Template, ref string) string {
-	name, err := ParseName(ref)
+	name, err := ParseRef(ref)
 	if err != nil {
 		return ref
 	}
 	if name.Key() == string(t.ID) && len(t.Names) > 0 {
-		main, err := ParseName(t.Names[0])
+		main, err := ParseRef(t.Names[0])
 		if err == nil {
 			main.Tag = name.Tag
 			return main.String()

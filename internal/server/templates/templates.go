@@ -24,6 +24,8 @@ type Manager struct {
 	Popular *Popular
 	// BaseSources are the configured sources of the default template. Set them before the first request.
 	BaseSources []string
+	// RegistryLogin returns a project's stored credentials for a registry. Set it before the first request too.
+	RegistryLogin func(p types.Project, registry string) (username, password string)
 
 	configs *configRepair
 	// installing serializes the starts of built-in templates' builds, so that concurrent creates start only one.

@@ -25,6 +25,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -268,6 +269,9 @@ func (ws *Manager) measure(ctx context.Context, w *types.Workshop) error {
 		size, err := ws.cfg.VMs.Measure(ctx, vmRequest(w))
 		w.Size = size
 		return err
+	}
+	if imagename.Has(w.Template) {
+		return errdefs.Invalidf("a workshop needs a template, because a cached image can change or expire: create one with `cloister template create NAME --from IMAGE`")
 	}
 	w.Template = cmp.Or(w.Template, templates.DefaultTemplate)
 	_, b, err := ws.cfg.Templates.ResolveBuild(ctx, w.Template)

@@ -19,6 +19,15 @@ async function built(template, fn) {
 const outputOf = (template, command) =>
   built(template, (info) => using(Sandbox.create(info.name, { timeoutMs: 120_000 }), async (s) => (await s.commands.run(command)).stdout))
 
+test('a sandbox starts from an image name', async () => {
+  await using(Sandbox.create(`docker://${open}/tiny`, { timeoutMs: 120_000 }), async (s) => {
+    assert.equal((await s.commands.run('echo $FROM_IMAGE; cat /from-image')).stdout, 'yes\nlayer two\n')
+    assert.equal((await s.getInfo()).name, `docker://${open}/tiny:latest`)
+  })
+  await assert.rejects(Sandbox.create(`docker://${open}/tiny:typo`), /no such image/)
+  await assert.rejects(Sandbox.create(`docker://${closed}/team/tiny:v1`), /secret create/)
+})
+
 test('an image becomes a template, with its environment', async () => {
   const template = Template().fromImage(`${open}/tiny:latest`).runCmd('echo "$FROM_IMAGE in $(pwd)" > /tmp/said')
   assert.equal(await outputOf(template, 'cat /tmp/said /from-image; echo $HOME'), 'yes in /home/user\nlayer two\n/home/user\n')

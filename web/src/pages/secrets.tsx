@@ -19,6 +19,9 @@ type Secret = Schema<'Secret'>
 
 const hostsKey = 'cloister.dev/hosts'
 
+/** A registry password has no hosts and no placeholder, because sandboxes cannot use it. */
+const registryOf = (secret?: Secret) => secret?.metadata?.['cloister.dev/registry']
+
 const placeholder = (secret: Secret) => `\${e2b.secrets.${secret.name}}`
 
 const about = (secret: Secret) => ({ params: { path: { id: secret.id } }, ...forProject(secret) })
@@ -48,15 +51,18 @@ export function Secrets() {
             id={item => item.id}
             columns={[
               { name: t.secrets.name, cell: item => item.name, order: item => item.name },
-              { name: t.secrets.hosts, cell: item => item.metadata?.[hostsKey] ?? t.secrets.anyHost },
+              { name: t.secrets.hosts, cell: item => registryOf(item) ?? item.metadata?.[hostsKey] ?? t.secrets.anyHost },
               {
                 name: t.secrets.placeholder,
                 phone: 'hide',
-                cell: item => (
-                  <Copied text={placeholder(item)} what={t.secrets.placeholder}>
-                    <code className="soft cut">{placeholder(item)}</code>
-                  </Copied>
-                ),
+                cell: item =>
+                  registryOf(item) ? (
+                    t.secrets.registryPassword
+                  ) : (
+                    <Copied text={placeholder(item)} what={t.secrets.placeholder}>
+                      <code className="soft cut">{placeholder(item)}</code>
+                    </Copied>
+                  ),
               },
               { name: t.secrets.version, width: '90px', number: true, phone: 'hide', cell: item => item.version },
               {
@@ -101,10 +107,17 @@ function SecretForm({ secret, close }: { secret?: Secret; close: () => void }) {
       fields={[
         { name: 'name', label: t.secrets.name, required: true, value: secret?.name, when: () => !secret },
         { name: 'value', label: t.secrets.value, required: true, kind: 'password', autoComplete: 'new-password' },
-        { name: 'hosts', label: t.secrets.hosts, hint: t.secrets.hostsHint, value: secret?.metadata?.[hostsKey] },
+        {
+          name: 'hosts',
+          label: t.secrets.hosts,
+          hint: t.secrets.hostsHint,
+          value: secret?.metadata?.[hostsKey],
+          when: () => !registryOf(secret),
+        },
       ]}
       command={({ name, hosts }) =>
-        shell`cloister secret ${secret ? 'rotate' : 'create'} ${name || 'NAME'} --host ${hosts || '*'}`
+        shell`cloister secret ${secret ? 'rotate' : 'create'} ${name || 'NAME'}` +
+        (registryOf(secret) ? '' : shell` --host ${hosts || '*'}`)
       }
       run={({ name = '', value = '', hosts = '' }) => {
         const anyHost = secret?.metadata?.[hostsKey] ? '*' : '' // a rotation without the key retains the hosts

@@ -100,7 +100,7 @@ func (h *templateHandler) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	out := make([]templateWire, 0, len(all))
 	for _, t := range all {
-		if t.Kind != types.TemplateSnapshot { // snapshots have their own route
+		if t.Kind != types.TemplateSnapshot && !templates.IsImage(&t) { // snapshots have their own route
 			out = append(out, templateToWire(t))
 		}
 	}

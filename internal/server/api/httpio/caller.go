@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/iam/holders"
+	"github.com/cloister-dev/cloister/internal/server/imagecache"
 )
 
 // Caller is the authenticated sender of a request.
@@ -111,6 +112,11 @@ func (c Caller) CheckSecrets(names map[string]bool) error {
 		return nil
 	}
 	return c.Rights.Require("use", "secrets")
+}
+
+// Puller returns the caller as the user of an image name. A pull needs the permission of a build.
+func (c Caller) Puller() imagecache.Caller {
+	return imagecache.Caller{Role: c.Role, MayBuild: func() error { return c.Rights.Require("create", "templates") }}
 }
 
 type callerKey struct{}

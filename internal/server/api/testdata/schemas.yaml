@@ -714,6 +714,10 @@ Proxy:
   connections: Open client connections.
   requests: Requests in flight, including streams.
 
+PullImage:
+  _: An image to pull.
+  image: A name such as python:3.13, with or without the prefix docker://.
+
 PushTemplate:
   _: The destination of a template's image.
   destination: A registry reference, oci:PATH or docker-archive:PATH.

@@ -110,8 +110,8 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Method: "PUT", Path: "/v1/sandboxes/{id}/resources", Handle: h.resize, Permission: rbac.UseProject,
 			ID: "resizeSandbox", Summary: "Reboot a sandbox from its files with other CPUs, memory or disk.",
 			Description: "Omitted fields are unchanged, and the disk can only grow. The sandbox keeps its ID, state and timeout.",
-			Params:  []httpio.Param{sandboxParam},
-			Request: httpio.JSONBody[client.Resources](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+			Params:      []httpio.Param{sandboxParam},
+			Request:     httpio.JSONBody[client.Resources](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/rollback", Handle: h.rollback, Permission: rbac.UseProject,
@@ -239,7 +239,7 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 		AllowInternet: internet, Egress: rules, IdempotencyKey: r.Header.Get("Idempotency-Key"), Caller: httpio.CallerOf(r).KeyID,
 		AutoPause: body.AutoPause, AutoPauseKind: types.CheckpointKind(body.AutoPauseKind),
 		AutoResume: body.AutoResume, IdleTimeout: body.IdleTimeout, Volumes: each(body.Volumes, mountFromWire),
-		Injection: in, IdentityTokens: body.IdentityTokens,
+		Injection: in, IdentityTokens: body.IdentityTokens, Puller: httpio.CallerOf(r).Puller(),
 	})
 	if err != nil {
 		return err

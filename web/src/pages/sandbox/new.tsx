@@ -11,7 +11,7 @@ import { numberArgument, pairs, parseNumber, parseSize, sizeArgument } from '../
 import { t } from '../../text'
 
 /** The advanced options, which are collapsed by default. */
-type More = { cpu: string; memory: string; network: string; name: string; volume: string; path: string }
+type More = { image: string; cpu: string; memory: string; network: string; name: string; volume: string; path: string }
 
 const flagsOf = (more: More) => [
   more.cpu && `--cpus ${quote(numberArgument(more.cpu))}`,
@@ -43,11 +43,12 @@ export default function NewSandbox({ close, template }: { close: () => void; tem
   const [atEnd, setAtEnd] = useState('pause')
   const [metadata, setMetadata] = useState('')
   const [internet, setInternet] = useState(true)
-  const [more, setMore] = useState<More>({ cpu: '', memory: '', network: '', name: '', volume: '', path: '/data' })
+  const [more, setMore] = useState<More>({ image: '', cpu: '', memory: '', network: '', name: '', volume: '', path: '/data' })
   const pauses = atEnd === 'pause' && timeout !== '-1'
+  const image = more.image.trim().replace(/^docker:\/\//i, '')
   const command = [
     'cloister sandbox create',
-    from !== 'base' && `--template ${quote(from)}`,
+    image ? `--image ${quote(image)}` : from !== 'base' && `--template ${quote(from)}`,
     timeout !== '300' && `--timeout ${spans[timeout]}`,
     pauses && '--auto-pause --auto-resume',
     !internet && '--no-internet',
@@ -58,7 +59,7 @@ export default function NewSandbox({ close, template }: { close: () => void; tem
     .join(' ')
   const submit = async () => {
     const body = {
-      template: from,
+      template: image ? `docker://${image}` : from,
       timeout_seconds: Number(timeout),
       auto_pause: pauses,
       auto_resume: pauses,
@@ -83,6 +84,7 @@ export default function NewSandbox({ close, template }: { close: () => void; tem
         size="xs"
         label={t.sandboxes.template}
         value={from}
+        disabled={image !== ''}
         onChange={event => setFrom(event.currentTarget.value)}
         data={names.includes(from) ? names : [from, ...names]}
         data-autofocus
@@ -144,6 +146,7 @@ function MoreFields({ of: more, set }: { of: More; set: (next: Partial<More>) =>
     <details className="extra">
       <summary>{t.parts.more}</summary>
       <div className="form">
+        {text('image', t.sandboxes.imageName, 'python:3.13')}
         <div className="pair">
           {text('cpu', t.sandboxes.cpu, t.sandboxes.templateDefault)}
           {text('memory', t.sandboxes.memory, t.sandboxes.templateDefault)}

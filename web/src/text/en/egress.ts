@@ -9,6 +9,7 @@ export const secrets = {
   value: 'Value',
   hosts: 'Hosts',
   hostsHint: 'Only these receive the secret, such as api.example.org, *.example.net. Empty means any.',
+  registryPassword: 'Registry password',
   anyHost: 'Any host',
   placeholder: 'Placeholder',
   version: 'Version',

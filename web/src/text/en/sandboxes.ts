@@ -84,6 +84,7 @@ export const sandboxes = {
   timeoutActions: { kill: 'Kill', pause: 'Auto-pause' },
   metadataField: 'Metadata',
   metadataHint: 'One name=value per line. You can filter the list by metadata.',
+  imageName: 'Start from an image name',
   templateDefault: 'Template default',
   inNetwork: 'Network',
   hostname: 'Hostname',

@@ -4926,6 +4926,120 @@ func (x *DescribeImageRequest) GetImageDigest() string {
 	return ""
 }
 
+type ResolveImageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A registry reference.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// As in BuildRequest.
+	RegistryUsername string `protobuf:"bytes,2,opt,name=registry_username,json=registryUsername,proto3" json:"registry_username,omitempty"`
+	RegistryPassword string `protobuf:"bytes,3,opt,name=registry_password,json=registryPassword,proto3" json:"registry_password,omitempty"`
+	AskedBy          string `protobuf:"bytes,4,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ResolveImageRequest) Reset() {
+	*x = ResolveImageRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveImageRequest) ProtoMessage() {}
+
+func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
+func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *ResolveImageRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *ResolveImageRequest) GetRegistryUsername() string {
+	if x != nil {
+		return x.RegistryUsername
+	}
+	return ""
+}
+
+func (x *ResolveImageRequest) GetRegistryPassword() string {
+	if x != nil {
+		return x.RegistryPassword
+	}
+	return ""
+}
+
+func (x *ResolveImageRequest) GetAskedBy() string {
+	if x != nil {
+		return x.AskedBy
+	}
+	return ""
+}
+
+type ResolveImageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveImageResponse) Reset() {
+	*x = ResolveImageResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveImageResponse) ProtoMessage() {}
+
+func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
+func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *ResolveImageResponse) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
 type DescribeImageResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Config *ImageConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
@@ -4940,7 +5054,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5066,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5079,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -5014,7 +5128,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5140,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5153,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -5134,7 +5248,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5146,7 +5260,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5159,7 +5273,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Sandbox) GetId() string {
@@ -5455,7 +5569,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5581,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5594,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -5528,7 +5642,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5654,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5667,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -5620,7 +5734,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5632,7 +5746,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5645,7 +5759,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -5717,7 +5831,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +5843,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +5856,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -5937,7 +6051,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6063,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6076,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -5988,7 +6102,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6114,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6127,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetRequest) GetId() string {
@@ -6032,7 +6146,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6044,7 +6158,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6057,7 +6171,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -6081,7 +6195,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6093,7 +6207,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6106,7 +6220,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6145,7 +6259,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6157,7 +6271,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6170,7 +6284,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 type SetTimeoutRequest struct {
@@ -6188,7 +6302,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6200,7 +6314,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6213,7 +6327,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6253,7 +6367,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6265,7 +6379,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6278,7 +6392,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -6298,7 +6412,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6310,7 +6424,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6323,7 +6437,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -6349,7 +6463,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6361,7 +6475,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6374,7 +6488,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -6395,7 +6509,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6521,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6534,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -6446,7 +6560,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6458,7 +6572,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6471,7 +6585,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -6492,7 +6606,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6618,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6631,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -6542,7 +6656,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6668,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6681,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 type EgressLogRequest struct {
@@ -6582,7 +6696,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6594,7 +6708,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6607,7 +6721,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -6652,7 +6766,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +6778,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +6791,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -6773,7 +6887,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +6899,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +6912,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -6819,7 +6933,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6831,7 +6945,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6844,7 +6958,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -6885,7 +6999,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7011,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7024,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -6978,7 +7092,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7104,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7003,7 +7117,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -7024,7 +7138,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7036,7 +7150,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7049,7 +7163,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -7087,7 +7201,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7099,7 +7213,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7112,7 +7226,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7159,7 +7273,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7285,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7298,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7244,7 +7358,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7370,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7269,7 +7383,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -7447,7 +7561,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7459,7 +7573,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7472,7 +7586,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *BuildStep) GetType() string {
@@ -7512,7 +7626,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7524,7 +7638,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7651,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -7560,7 +7674,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7572,7 +7686,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7585,7 +7699,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -7650,7 +7764,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7776,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7789,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -7807,7 +7921,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7819,7 +7933,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7832,7 +7946,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -7857,7 +7971,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7869,7 +7983,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7882,7 +7996,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 type ListTemplateImagesRequest struct {
@@ -7893,7 +8007,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7905,7 +8019,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7918,7 +8032,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 type ListTemplateImagesResponse struct {
@@ -7930,7 +8044,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7942,7 +8056,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7955,7 +8069,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -7976,7 +8090,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7988,7 +8102,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8001,7 +8115,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -8026,7 +8140,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8038,7 +8152,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8051,7 +8165,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 type ListUnusedImagesResponse struct {
@@ -8064,7 +8178,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8190,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8203,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8116,7 +8230,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8128,7 +8242,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8141,7 +8255,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -8190,7 +8304,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8202,7 +8316,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8215,7 +8329,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -8245,7 +8359,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8257,7 +8371,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8270,7 +8384,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -8302,7 +8416,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8314,7 +8428,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8327,7 +8441,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 type ListImageCopiesRequest struct {
@@ -8338,7 +8452,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8350,7 +8464,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8363,7 +8477,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 type ListImageCopiesResponse struct {
@@ -8376,7 +8490,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8388,7 +8502,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8401,7 +8515,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -8420,7 +8534,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8432,7 +8546,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8445,7 +8559,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -8463,7 +8577,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8475,7 +8589,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8488,7 +8602,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 type Load struct {
@@ -8515,7 +8629,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8527,7 +8641,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8540,7 +8654,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -8640,7 +8754,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8652,7 +8766,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8665,7 +8779,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -9066,7 +9180,14 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
 	"\x14DescribeImageRequest\x12\x18\n" +
 	"\asources\x18\x01 \x03(\tR\asources\x12!\n" +
-	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\xb7\x02\n" +
+	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\xa2\x01\n" +
+	"\x13ResolveImageRequest\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12+\n" +
+	"\x11registry_username\x18\x02 \x01(\tR\x10registryUsername\x12+\n" +
+	"\x11registry_password\x18\x03 \x01(\tR\x10registryPassword\x12\x19\n" +
+	"\basked_by\x18\x04 \x01(\tR\aaskedBy\".\n" +
+	"\x14ResolveImageResponse\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\"\xb7\x02\n" +
 	"\x15DescribeImageResponse\x12-\n" +
 	"\x06config\x18\x01 \x01(\v2\x15.agent.v1.ImageConfigR\x06config\x12:\n" +
 	"\x03env\x18\x02 \x03(\v2(.agent.v1.DescribeImageResponse.EnvEntryR\x03env\x12#\n" +
@@ -9447,7 +9568,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xfc\x1a\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xcb\x1b\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -9473,7 +9594,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0eStoreImageCopy\x12\x1f.agent.v1.StoreImageCopyRequest\x1a .agent.v1.StoreImageCopyResponse\x12V\n" +
 	"\x0fListImageCopies\x12 .agent.v1.ListImageCopiesRequest\x1a!.agent.v1.ListImageCopiesResponse\x12V\n" +
 	"\x0fRemoveImageCopy\x12 .agent.v1.RemoveImageCopyRequest\x1a!.agent.v1.RemoveImageCopyResponse\x12P\n" +
-	"\rDescribeImage\x12\x1e.agent.v1.DescribeImageRequest\x1a\x1f.agent.v1.DescribeImageResponse\x128\n" +
+	"\rDescribeImage\x12\x1e.agent.v1.DescribeImageRequest\x1a\x1f.agent.v1.DescribeImageResponse\x12M\n" +
+	"\fResolveImage\x12\x1d.agent.v1.ResolveImageRequest\x1a\x1e.agent.v1.ResolveImageResponse\x128\n" +
 	"\x05Pause\x12\x16.agent.v1.PauseRequest\x1a\x17.agent.v1.PauseResponse\x12;\n" +
 	"\x06Resume\x12\x17.agent.v1.ResumeRequest\x1a\x18.agent.v1.ResumeResponse\x12A\n" +
 	"\bSnapshot\x12\x19.agent.v1.SnapshotRequest\x1a\x1a.agent.v1.SnapshotResponse\x12A\n" +
@@ -9513,7 +9635,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -9593,80 +9715,82 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*PushResponse)(nil),                 // 75: agent.v1.PushResponse
 	(*ImageConfig)(nil),                  // 76: agent.v1.ImageConfig
 	(*DescribeImageRequest)(nil),         // 77: agent.v1.DescribeImageRequest
-	(*DescribeImageResponse)(nil),        // 78: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 79: agent.v1.Resources
-	(*Sandbox)(nil),                      // 80: agent.v1.Sandbox
-	(*RecoveryPoint)(nil),                // 81: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 82: agent.v1.EgressRules
-	(*Ports)(nil),                        // 83: agent.v1.Ports
-	(*CreateRequest)(nil),                // 84: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 85: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 86: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 87: agent.v1.GetResponse
-	(*KillRequest)(nil),                  // 88: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 89: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 90: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 91: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 92: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 93: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 94: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 95: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 96: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 97: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 98: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 99: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 100: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 101: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 102: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 103: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 104: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 105: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 106: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 107: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 108: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 109: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 110: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 111: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 112: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 113: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 114: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 115: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 116: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 117: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 118: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 119: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 120: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 121: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 122: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 123: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 124: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 125: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 126: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 127: agent.v1.Load
-	(*HostProblem)(nil),                  // 128: agent.v1.HostProblem
-	nil,                                  // 129: agent.v1.Storage.ParametersEntry
-	nil,                                  // 130: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 131: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 132: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 133: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 134: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 135: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 136: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 137: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 138: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 139: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 140: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 141: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 142: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 143: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 144: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 145: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 146: google.protobuf.Duration
+	(*ResolveImageRequest)(nil),          // 78: agent.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),         // 79: agent.v1.ResolveImageResponse
+	(*DescribeImageResponse)(nil),        // 80: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 81: agent.v1.Resources
+	(*Sandbox)(nil),                      // 82: agent.v1.Sandbox
+	(*RecoveryPoint)(nil),                // 83: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 84: agent.v1.EgressRules
+	(*Ports)(nil),                        // 85: agent.v1.Ports
+	(*CreateRequest)(nil),                // 86: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 87: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 88: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 89: agent.v1.GetResponse
+	(*KillRequest)(nil),                  // 90: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 91: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 92: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 93: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 94: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 95: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 96: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 97: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 98: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 99: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 100: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 101: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 102: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 103: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 104: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 105: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 106: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 107: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 108: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 109: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 110: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 111: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 112: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 113: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 114: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 115: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 116: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 117: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 118: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 119: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 120: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 121: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 122: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 123: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 124: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 125: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 126: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 127: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 128: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 129: agent.v1.Load
+	(*HostProblem)(nil),                  // 130: agent.v1.HostProblem
+	nil,                                  // 131: agent.v1.Storage.ParametersEntry
+	nil,                                  // 132: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 133: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 134: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 135: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 136: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 137: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 138: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 139: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 140: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 141: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 142: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 143: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 144: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 145: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 146: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 147: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 148: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	145, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	146, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	147, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	148, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -9675,239 +9799,241 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	129, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	131, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	145, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	147, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	146, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	148, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	32,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	79,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	130, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	81,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	132, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	55,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	80,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	131, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	80,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	82,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	133, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	82,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	55,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	56,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	146, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	146, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	146, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	148, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	148, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	148, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	37,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	127, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	129, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	37,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	32,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	132, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	80,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	80,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	80,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	80,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	127, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	80,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	146, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	134, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	82,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	82,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	82,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	82,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	129, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	82,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	148, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
 	52,  // 45: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	127, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	129, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
 	1,   // 47: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	79,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	145, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	81,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	147, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	56,  // 50: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	133, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	135, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	57,  // 52: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
 	56,  // 53: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
 	1,   // 54: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	80,  // 55: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 56: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	146, // 57: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	79,  // 58: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
-	80,  // 59: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 60: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
-	80,  // 61: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 62: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	82,  // 55: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 56: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	148, // 57: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	81,  // 58: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	82,  // 59: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 60: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	82,  // 61: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 62: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	1,   // 63: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	55,  // 64: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	80,  // 65: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 66: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	82,  // 65: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 66: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	56,  // 67: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	79,  // 68: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	81,  // 68: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	76,  // 69: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	134, // 70: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	136, // 70: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
 	76,  // 71: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	135, // 72: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	79,  // 73: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	137, // 72: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	81,  // 73: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
 	2,   // 74: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	79,  // 75: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	136, // 76: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	145, // 77: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	145, // 78: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	145, // 79: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	81,  // 75: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	138, // 76: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	147, // 77: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	147, // 78: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	147, // 79: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
 	1,   // 80: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	145, // 81: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	147, // 81: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
 	1,   // 82: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	146, // 83: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	146, // 84: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	83,  // 85: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	148, // 83: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	148, // 84: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	85,  // 85: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
 	31,  // 86: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	82,  // 87: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	81,  // 88: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	145, // 89: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	145, // 90: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	145, // 91: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	84,  // 87: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	83,  // 88: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	147, // 89: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	147, // 90: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	147, // 91: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
 	1,   // 92: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	79,  // 93: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	137, // 94: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	138, // 95: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	146, // 96: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	81,  // 93: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	139, // 94: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	140, // 95: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	148, // 96: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
 	56,  // 97: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
 	1,   // 98: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
 	32,  // 99: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	83,  // 100: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	139, // 101: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	85,  // 100: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	141, // 101: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	31,  // 102: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	82,  // 103: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	80,  // 104: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	127, // 105: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	80,  // 106: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	146, // 107: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	80,  // 108: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	140, // 109: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	80,  // 110: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	82,  // 111: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	80,  // 112: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	145, // 113: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	145, // 114: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	99,  // 115: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	145, // 116: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	145, // 117: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	145, // 118: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	102, // 119: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	145, // 120: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	145, // 121: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	141, // 122: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	105, // 123: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	84,  // 103: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	82,  // 104: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	129, // 105: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	82,  // 106: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	148, // 107: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	82,  // 108: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	142, // 109: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	82,  // 110: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	84,  // 111: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	82,  // 112: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	147, // 113: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	147, // 114: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	101, // 115: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	147, // 116: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	147, // 117: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	147, // 118: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	104, // 119: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	147, // 120: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	147, // 121: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	143, // 122: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	107, // 123: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
 	56,  // 124: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	108, // 125: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	79,  // 126: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	110, // 125: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	81,  // 126: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
 	76,  // 127: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	142, // 128: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	144, // 128: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
 	56,  // 129: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	82,  // 130: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	143, // 131: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	146, // 132: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	84,  // 130: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	145, // 131: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	148, // 132: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
 	3,   // 133: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	105, // 134: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	107, // 134: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
 	56,  // 135: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
 	55,  // 136: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	79,  // 137: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	81,  // 137: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
 	76,  // 138: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	116, // 139: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	118, // 139: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
 	32,  // 140: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	144, // 141: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	79,  // 142: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	79,  // 143: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	128, // 144: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	146, // 141: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	81,  // 142: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	81,  // 143: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	130, // 144: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
 	0,   // 145: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	84,  // 146: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	86,  // 147: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	88,  // 148: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	90,  // 149: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	92,  // 150: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	94,  // 151: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	98,  // 152: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	96,  // 153: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	101, // 154: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	104, // 155: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	107, // 156: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	110, // 157: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	86,  // 146: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	88,  // 147: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	90,  // 148: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	92,  // 149: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	94,  // 150: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	96,  // 151: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	100, // 152: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	98,  // 153: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	103, // 154: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	106, // 155: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	109, // 156: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	112, // 157: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
 	70,  // 158: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
 	72,  // 159: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
 	74,  // 160: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	112, // 161: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	114, // 162: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	117, // 163: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	119, // 164: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	121, // 165: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	123, // 166: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	125, // 167: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	114, // 161: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	116, // 162: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	119, // 163: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	121, // 164: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	123, // 165: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	125, // 166: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	127, // 167: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
 	77,  // 168: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	58,  // 169: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	60,  // 170: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	64,  // 171: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	66,  // 172: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	61,  // 173: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	68,  // 174: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	33,  // 175: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	35,  // 176: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	38,  // 177: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	40,  // 178: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	42,  // 179: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	44,  // 180: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	46,  // 181: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	53,  // 182: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	48,  // 183: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	50,  // 184: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 185: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 186: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 187: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 188: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 189: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 190: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	29,  // 191: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 192: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 193: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	85,  // 194: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	87,  // 195: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	89,  // 196: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	91,  // 197: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	93,  // 198: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	95,  // 199: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	100, // 200: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	97,  // 201: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	103, // 202: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	106, // 203: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	109, // 204: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	111, // 205: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	71,  // 206: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	73,  // 207: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	75,  // 208: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	113, // 209: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	115, // 210: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	118, // 211: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	120, // 212: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	122, // 213: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	124, // 214: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	126, // 215: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	78,  // 216: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	59,  // 217: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	63,  // 218: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	65,  // 219: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	67,  // 220: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	62,  // 221: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	69,  // 222: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	34,  // 223: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	36,  // 224: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	39,  // 225: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	41,  // 226: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	43,  // 227: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	45,  // 228: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	47,  // 229: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	54,  // 230: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	49,  // 231: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	51,  // 232: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 233: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 234: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 235: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 236: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 237: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 238: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	30,  // 239: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 240: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 241: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	194, // [194:242] is the sub-list for method output_type
-	146, // [146:194] is the sub-list for method input_type
+	78,  // 169: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	58,  // 170: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	60,  // 171: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	64,  // 172: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	66,  // 173: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	61,  // 174: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	68,  // 175: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	33,  // 176: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	35,  // 177: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	38,  // 178: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	40,  // 179: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	42,  // 180: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	44,  // 181: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	46,  // 182: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	53,  // 183: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	48,  // 184: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	50,  // 185: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 186: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 187: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 188: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 189: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 190: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 191: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	29,  // 192: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 193: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 194: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	87,  // 195: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	89,  // 196: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	91,  // 197: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	93,  // 198: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	95,  // 199: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	97,  // 200: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	102, // 201: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	99,  // 202: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	105, // 203: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	108, // 204: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	111, // 205: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	113, // 206: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	71,  // 207: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	73,  // 208: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	75,  // 209: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	115, // 210: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	117, // 211: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	120, // 212: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	122, // 213: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	124, // 214: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	126, // 215: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	128, // 216: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	80,  // 217: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	79,  // 218: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	59,  // 219: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	63,  // 220: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	65,  // 221: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	67,  // 222: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	62,  // 223: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	69,  // 224: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	34,  // 225: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	36,  // 226: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	39,  // 227: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	41,  // 228: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	43,  // 229: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	45,  // 230: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	47,  // 231: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	54,  // 232: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	49,  // 233: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	51,  // 234: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 235: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 236: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 237: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 238: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 239: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 240: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	30,  // 241: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 242: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 243: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	195, // [195:244] is the sub-list for method output_type
+	146, // [146:195] is the sub-list for method input_type
 	146, // [146:146] is the sub-list for extension type_name
 	146, // [146:146] is the sub-list for extension extendee
 	0,   // [0:146] is the sub-list for field type_name
@@ -9925,7 +10051,7 @@ func file_agent_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   141,
+			NumMessages:   143,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -90,6 +90,9 @@ const (
 	// AgentServiceDescribeImageProcedure is the fully-qualified name of the AgentService's
 	// DescribeImage RPC.
 	AgentServiceDescribeImageProcedure = "/agent.v1.AgentService/DescribeImage"
+	// AgentServiceResolveImageProcedure is the fully-qualified name of the AgentService's ResolveImage
+	// RPC.
+	AgentServiceResolveImageProcedure = "/agent.v1.AgentService/ResolveImage"
 	// AgentServicePauseProcedure is the fully-qualified name of the AgentService's Pause RPC.
 	AgentServicePauseProcedure = "/agent.v1.AgentService/Pause"
 	// AgentServiceResumeProcedure is the fully-qualified name of the AgentService's Resume RPC.
@@ -199,6 +202,8 @@ type AgentServiceClient interface {
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
+	// ResolveImage returns the digest of the manifest that a registry has under an image name.
+	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
 	// Resume resumes a paused sandbox, after the same admission as a create. For a running sandbox it only applies the timeout, as
@@ -408,6 +413,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("DescribeImage")),
 			connect.WithClientOptions(opts...),
 		),
+		resolveImage: connect.NewClient[v1.ResolveImageRequest, v1.ResolveImageResponse](
+			httpClient,
+			baseURL+AgentServiceResolveImageProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("ResolveImage")),
+			connect.WithClientOptions(opts...),
+		),
 		pause: connect.NewClient[v1.PauseRequest, v1.PauseResponse](
 			httpClient,
 			baseURL+AgentServicePauseProcedure,
@@ -586,6 +597,7 @@ type agentServiceClient struct {
 	listImageCopies      *connect.Client[v1.ListImageCopiesRequest, v1.ListImageCopiesResponse]
 	removeImageCopy      *connect.Client[v1.RemoveImageCopyRequest, v1.RemoveImageCopyResponse]
 	describeImage        *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
+	resolveImage         *connect.Client[v1.ResolveImageRequest, v1.ResolveImageResponse]
 	pause                *connect.Client[v1.PauseRequest, v1.PauseResponse]
 	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
 	snapshot             *connect.Client[v1.SnapshotRequest, v1.SnapshotResponse]
@@ -814,6 +826,15 @@ func (c *agentServiceClient) RemoveImageCopy(ctx context.Context, req *v1.Remove
 // DescribeImage calls agent.v1.AgentService.DescribeImage.
 func (c *agentServiceClient) DescribeImage(ctx context.Context, req *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error) {
 	response, err := c.describeImage.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ResolveImage calls agent.v1.AgentService.ResolveImage.
+func (c *agentServiceClient) ResolveImage(ctx context.Context, req *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error) {
+	response, err := c.resolveImage.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1092,6 +1113,8 @@ type AgentServiceHandler interface {
 	// DescribeImage returns the metadata of an image source, or the source metadata that nodes of version 0.1 stored in an image's
 	// record. NOT_FOUND means that there is no such record.
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
+	// ResolveImage returns the digest of the manifest that a registry has under an image name.
+	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
 	// Resume resumes a paused sandbox, after the same admission as a create. For a running sandbox it only applies the timeout, as
@@ -1297,6 +1320,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("DescribeImage")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceResolveImageHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceResolveImageProcedure,
+		svc.ResolveImage,
+		connect.WithSchema(agentServiceMethods.ByName("ResolveImage")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServicePauseHandler := connect.NewUnaryHandlerSimple(
 		AgentServicePauseProcedure,
 		svc.Pause,
@@ -1495,6 +1524,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceRemoveImageCopyHandler.ServeHTTP(w, r)
 		case AgentServiceDescribeImageProcedure:
 			agentServiceDescribeImageHandler.ServeHTTP(w, r)
+		case AgentServiceResolveImageProcedure:
+			agentServiceResolveImageHandler.ServeHTTP(w, r)
 		case AgentServicePauseProcedure:
 			agentServicePauseHandler.ServeHTTP(w, r)
 		case AgentServiceResumeProcedure:
@@ -1644,6 +1675,10 @@ func (UnimplementedAgentServiceHandler) RemoveImageCopy(context.Context, *v1.Rem
 
 func (UnimplementedAgentServiceHandler) DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.DescribeImage is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ResolveImage is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error) {

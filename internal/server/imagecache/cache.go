@@ -1,0 +1,183 @@
+// Package imagecache lets sandboxes start from image names. It pulls each name once per project, as a template that has the name, follows
+// its tag in the registry, and deletes the template when it is unused.
+//
+// The templates are its only durable state. Cache.mu guards the times of uses and lookups, and no call is made under it.
+package imagecache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
+	"github.com/cloister-dev/cloister/internal/lib/flight"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
+)
+
+const (
+	// lookupTTL is how long after a tag's lookup a create causes no other.
+	lookupTTL = 10 * time.Minute
+	// maxRefreshes limits the queued lookups. If the queue is full, a later create tries again.
+	maxRefreshes = 64
+	pollInterval = 50 * time.Millisecond
+)
+
+// Caller is who uses an image name. The zero value may use only cached images.
+type Caller struct {
+	// Role decides which registries a pull can reach, as for a build.
+	Role types.KeyRole
+	// MayBuild returns ErrDenied unless the caller may build templates.
+	MayBuild func() error
+}
+
+func (c Caller) mayPull() error {
+	if c.MayBuild == nil {
+		return errdefs.Deniedf("this request cannot pull images")
+	}
+	return c.MayBuild()
+}
+
+// key identifies a cached image.
+type key struct {
+	project types.Project
+	image   imagename.Name
+}
+
+// refresh is a lookup in the background.
+type refresh struct {
+	key
+	by types.KeyRole
+}
+
+// Cache has the images of all projects. It is safe for concurrent use.
+type Cache struct {
+	cluster   *cluster.Cluster
+	templates *templates.Manager
+	pulls     flight.Group[key, Pull]
+	refreshes chan refresh
+
+	mu sync.Mutex
+	// used has the last create of each template, and lookedUp the last lookup of each name. collect prunes both.
+	used     map[types.TemplateID]time.Time
+	lookedUp map[key]time.Time
+}
+
+// New returns the cache of a cluster.
+func New(cl *cluster.Cluster, ts *templates.Manager) *Cache {
+	return &Cache{cluster: cl, templates: ts, refreshes: make(chan refresh, maxRefreshes), used: map[types.TemplateID]time.Time{}, lookedUp: map[key]time.Time{}}
+}
+
+// Run refreshes tags and collects unused images until ctx is canceled.
+func (c *Cache) Run(ctx context.Context) {
+	tick := time.NewTicker(collectInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case r := <-c.refreshes:
+			if _, err := c.pull(types.InProject(ctx, r.project), r.key, r.by, true); err != nil {
+				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "image not refreshed", slog.String("image", r.image.String()), cluster.ErrAttr(err))
+			}
+		case now := <-tick.C:
+			if err := c.collect(ctx, now); err != nil {
+				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "unused images not collected", cluster.ErrAttr(err))
+			}
+		}
+	}
+}
+
+// Resolve returns the ready build of an image name, and pulls it if necessary. A cached image never waits for its registry.
+// Errors: those of Pull; ErrConflict if the pull fails; ErrUnavailable if it takes too long for a create, in which case it continues.
+func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Template, types.Build, error) {
+	k, err := keyOf(ctx, ref)
+	if err != nil {
+		return types.Template{}, types.Build{}, err
+	}
+	t, err := c.find(ctx, k)
+	if err != nil {
+		return t, types.Build{}, err
+	}
+	if b, ok := c.usable(&t); ok {
+		if c.markUsed(k, t.ID) && by.mayPull() == nil {
+			c.queueRefresh(refresh{k, by.Role})
+		}
+		return t, b, nil
+	}
+	if err := by.mayPull(); err != nil {
+		return t, types.Build{}, fmt.Errorf("image %s must be pulled first: %w", k.image, err)
+	}
+	deadline := time.Now().Add(c.cluster.Limits.CreateDeadline * 4 / 5) // the rest is for the start
+	p, err := c.pull(ctx, k, by.Role, false)
+	if err != nil {
+		return t, types.Build{}, err
+	}
+	return c.await(ctx, k, p.Build, deadline)
+}
+
+func keyOf(ctx context.Context, ref string) (key, error) {
+	image, err := imagename.Parse(ref)
+	return key{types.ScopeOf(ctx).Project(), image}, err
+}
+
+// find returns the template of an image, or the zero value.
+func (c *Cache) find(ctx context.Context, k key) (types.Template, error) {
+	t, err := c.templates.GetTemplate(ctx, k.image.String())
+	if errors.Is(err, errdefs.ErrNotFound) {
+		err = nil
+	}
+	return t, err
+}
+
+// usable returns the current build of a template, unless the cluster has lost its image.
+func (c *Cache) usable(t *types.Template) (types.Build, bool) {
+	b, ok := t.Tagged(types.DefaultTag)
+	return b, ok && (c.cluster.Nodes.Fetchable(b.ImageDigest) || c.cluster.Nodes.HasUnregistered(time.Now()))
+}
+
+// markUsed records a create, and reports whether the image's tag is due for a lookup.
+func (c *Cache) markUsed(k key, id types.TemplateID) (stale bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.used[id] = time.Now()
+	return !k.image.Pinned() && time.Since(c.lookedUp[k]) >= lookupTTL
+}
+
+func (c *Cache) queueRefresh(r refresh) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.lookedUp[r.key]) < lookupTTL {
+		return
+	}
+	select {
+	case c.refreshes <- r:
+		c.lookedUp[r.key] = time.Now()
+	default:
+	}
+}
+
+// await waits for a build. The records are cached, so that many waiting creates do not load the store.
+func (c *Cache) await(ctx context.Context, k key, build string, deadline time.Time) (types.Template, types.Build, error) {
+	for {
+		t, err := c.find(ctx, k)
+		b, exists := t.Build(build)
+		switch {
+		case err != nil || b.State == types.BuildReady:
+			return t, b, err
+		case !exists:
+			return t, b, errdefs.Conflictf("image %s was deleted during its pull", k.image)
+		case b.State == types.BuildFailed:
+			return t, b, errdefs.Conflictf("pull image %s: %s", k.image, b.Error)
+		case time.Now().After(deadline) || !retry.Wait(ctx, pollInterval):
+			return t, b, errdefs.Unavailablef("image %s is still being pulled after %v; retry, or wait for it with `cloister template pull %[1]s`",
+				k.image, time.Since(b.CreatedAt).Round(time.Second))
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package imagecache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
+)
+
+// startTimeout limits a lookup, and then the start of a build.
+const startTimeout = 40 * time.Second
+
+// Pull identifies the build of an image, which is running or ready.
+type Pull struct {
+	Template types.TemplateID
+	Build    string
+}
+
+// Pull makes a cached image match its registry, and returns without waiting. The caller must have the permission to build.
+// Errors: ErrInvalid; ErrNotFound, ErrDenied and ErrUnavailable from the registry; those of a build's start.
+func (c *Cache) Pull(ctx context.Context, ref string, by types.KeyRole) (Pull, error) {
+	k, err := keyOf(ctx, ref)
+	if err != nil {
+		return Pull{}, err
+	}
+	p, err := c.pull(ctx, k, by, true)
+	if err == nil {
+		c.markUsed(k, p.Template)
+	}
+	return p, err
+}
+
+// pull lets concurrent callers share one lookup and one build. Without recheck, any usable build suffices.
+func (c *Cache) pull(ctx context.Context, k key, by types.KeyRole, recheck bool) (Pull, error) {
+	p, _, err := c.pulls.Do(ctx, k, func(ctx context.Context) (Pull, error) {
+		t, err := c.find(ctx, k)
+		if newest, _ := t.Newest(); err != nil || newest.State == types.BuildBuilding {
+			return Pull{t.ID, newest.ID}, err
+		}
+		current, usable := c.usable(&t)
+		if usable && !recheck {
+			return Pull{t.ID, current.ID}, nil
+		}
+		source, err := c.lookUp(ctx, k, by)
+		if err != nil || usable && slices.Contains(current.Sources, source.String()) {
+			return Pull{t.ID, current.ID}, err
+		}
+		return c.build(ctx, k, source, by)
+	})
+	if err != nil {
+		return Pull{}, fmt.Errorf("pull image %s: %w", k.image, err)
+	}
+	return p, nil
+}
+
+// lookUp returns the image's name with the digest that its registry has now.
+func (c *Cache) lookUp(ctx context.Context, k key, by types.KeyRole) (imagename.Name, error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	digest, err := c.templates.LookUpImage(ctx, k.image, by)
+	switch {
+	case errors.Is(err, errdefs.ErrUnsupported): // an older node pulls the tag itself
+		return k.image, nil
+	case errors.Is(err, errdefs.ErrDenied):
+		return k.image, fmt.Errorf("%w; `cloister secret create NAME --registry %s --username USER` stores a project's credentials", err, k.image.Registry)
+	case err != nil:
+		return k.image, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lookedUp[k] = time.Now()
+	return k.image.At(digest), nil
+}
+
+// build starts a build. If the project's quota is full, its idle images make way, least recently used first.
+func (c *Cache) build(ctx context.Context, k key, source imagename.Name, by types.KeyRole) (Pull, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // a disconnect must not leave a build half started
+	defer cancel()
+	for {
+		t, b, err := c.templates.BuildImage(ctx, k.image, source, by)
+		if errdefs.CodeOf(err) != errdefs.CodeQuota || !c.evictFor(ctx, k) {
+			return Pull{t.ID, b.ID}, err
+		}
+	}
+}
