@@ -64,6 +64,16 @@ func TestBuiltinTemplates(t *testing.T) {
 	})
 }
 
+// TestInterpreterOnContainers runs cells in containers, which boot the built-in template instead of restoring its kernels.
+func TestInterpreterOnContainers(t *testing.T) {
+	d := harness.Start(t, harness.ContainerFlags()...)
+	here := filepath.Join(harness.Root(), "test", "e2e")
+	harness.InstallPackages(t, here)
+	mustCLI(t, d, "project", "engine", "default", "container")
+	mustCLI(t, d, "template", "install", "code-interpreter-v1")
+	runNode(t, here, d.Env(), "--test-name-pattern=Python returns|output arrives|figures have|current versions", filepath.Join("builtin", "interpreter.test.mjs"))
+}
+
 // TestOldBaseIsReplaced upgrades a daemon whose base is from Debian 12.
 func TestOldBaseIsReplaced(t *testing.T) {
 	const advice = "template install base --force"

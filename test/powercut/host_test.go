@@ -24,11 +24,12 @@ const patience = 10 * time.Minute
 
 // bootScript starts the daemon with the default storage, and prints the admin key once the image is in use.
 const bootScript = `export PATH=/bin:/sbin CLOISTER_STANDING_GUESTS=0 CLOISTER_BASE_TOOLS=false
+mkdir -p /dev/shm
 ip addr add 10.0.2.15/24 dev eth0
 ip link set eth0 up
 ip route add default via 10.0.2.2
 cloister up -o json --data-dir /data --api-addr 0.0.0.0:3000 --insecure-listen --base-sources dir:/tree --log-level warn \
-	--reserved-memory 256MiB --sandbox-memory 256MiB --pool-min 0 --pool-max 0 --parked-sentries 0 | {
+	--reserved-memory 256MiB --sandbox-memory 256MiB --pool-min 0 --pool-max 0 --parked-sentries 0 $FLAGS | {
 	key=$(sed -n '/key_file/{s/.*"key_file": *"\([^"]*\)".*/\1/p;q}')
 	grep -q ' /data/node xfs ' /proc/mounts && echo "admin key: $(cat "$key")."
 	cat
@@ -47,17 +48,17 @@ type host struct {
 	running sync.WaitGroup
 }
 
-func newHost(t *testing.T) *host {
+func newHost(t *testing.T, flags ...string) *host {
 	t.Helper()
-	m := emulator.New(t, "virtio_net", "loop", "veth", "nf_conntrack_netlink")
+	m := emulator.New(t, "virtio_net", "loop", "veth", "erofs", "overlay", "nf_conntrack_netlink")
 	m.Paced = true
 	root := m.File("root")
-	emulator.System(t, root, strings.Fields("base-files bash coreutils dash grep iproute2 kmod libc-bin mount netbase procps sed util-linux xfsprogs")...)
+	emulator.System(t, root, strings.Fields("base-files bash coreutils dash e2fsprogs grep iproute2 kmod libc-bin mount netbase procps runc sed util-linux xfsprogs")...)
 	emulator.Output(t, root, "cp", "-r", m.Modules(), "lib")
 	emulator.Output(t, root, "chroot", ".", "sh", "-ec", `depmod "$(ls /lib/modules)"; rm -rf /var/run; ln -s /run /var/run; echo 127.0.0.1 localhost >/etc/hosts`)
 	emulator.Output(t, root, "cp", harness.Binary(t), "bin/cloister")
 	emulator.Output(t, root, "cp", "-a", harness.TinyTree(t), "tree")
-	for name, text := range map[string]string{"suite": "daemon /bin/sh /boot.sh\n", "boot.sh": bootScript} {
+	for name, text := range map[string]string{"suite": "daemon /bin/sh /boot.sh\n", "boot.sh": strings.Replace(bootScript, "$FLAGS", strings.Join(flags, " "), 1)} {
 		if err := os.WriteFile(filepath.Join(root, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
