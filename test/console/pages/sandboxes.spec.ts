@@ -19,6 +19,11 @@ test('creates, pauses, resumes, snapshots, forks and kills a sandbox, showing th
   await expect(page.getByText(`cloister sandbox pause ${id}`)).toBeVisible()
   await page.getByRole('button', { name: 'Resume' }).click()
   await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeVisible()
+  await more(page, 'Resize')
+  await dialog.getByLabel('Memory').fill('640 MiB')
+  await dialog.getByRole('button', { name: 'Resize' }).click()
+  await expect(page.getByText(`Resized ${id}`)).toBeVisible({ timeout: 60_000 })
+  await expect(dialog).toHaveCount(0)
   await page.getByRole('link', { name: 'Snapshots' }).click()
   await more(page, 'Snapshot')
   await dialog.getByLabel('Name').fill(`Before ${id}`)
@@ -34,6 +39,17 @@ test('creates, pauses, resumes, snapshots, forks and kills a sandbox, showing th
   await expect(row(page, id)).toHaveCount(0)
   await go(page, 'workshops?new=one')
   await expect(dialog.getByLabel('Image or template')).toContainText(new RegExp(`snapshot \\S*before-${id}`))
+})
+
+test('sends an image name instead of the template', async ({ page }) => {
+  await page.goto('sandboxes')
+  await page.getByRole('button', { name: 'Create sandbox' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByText('More', { exact: true }).click()
+  await dialog.getByLabel('Start from an image name').fill('Not:An:Image')
+  await expect(dialog.getByText(/--image '?Not:An:Image/)).toBeVisible()
+  await dialog.getByRole('button', { name: 'Create sandbox' }).click()
+  await expect(dialog.getByText(/lowercase repository/)).toBeVisible()
 })
 
 test('pauses and kills sandboxes in bulk', async ({ page, context }) => {
