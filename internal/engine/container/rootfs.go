@@ -18,6 +18,7 @@ const (
 	stageDisk  = stageDir + "/disk"
 	stageRoot  = stageDir + "/root"
 	stageSys   = stageDir + "/sys"
+	stageProc  = stageDir + "/proc"
 
 	publicMode = 0o755
 	// volatileMark keeps a volatile overlay from being mounted again. A save flushes the disk itself, so it does not apply to a checkpoint.
@@ -43,10 +44,14 @@ func enterStage() error {
 		return fmt.Errorf("mount %s: %w", stageDir, err)
 	}
 	unix.Umask(0o022) // the thread has its own since Unshare
-	for _, dir := range []string{stageImage, stageDisk, stageRoot, stageSys} {
+	for _, dir := range []string{stageImage, stageDisk, stageRoot, stageSys, stageProc} {
 		if err := os.Mkdir(dir, publicMode); err != nil {
 			return err
 		}
+	}
+	// A user namespace may mount proc only beside one that no mount covers in part. The guest loses this one with the host's root.
+	if err := unix.Mount("proc", stageProc, "proc", unix.MS_NODEV|unix.MS_NOSUID|unix.MS_NOEXEC, ""); err != nil {
+		return fmt.Errorf("mount %s: %w", stageProc, err)
 	}
 	return nil
 }
