@@ -122,6 +122,9 @@ func (m Mount) Check() error {
 	if !filepath.IsAbs(m.Dir) {
 		return errdefs.Invalidf("mount source %.80q must be an absolute path", m.Dir)
 	}
+	if m.Sub != "" && !filepath.IsLocal(m.Sub) {
+		return errdefs.Invalidf("mount source %.80q must be below %s", m.Sub, m.Dir)
+	}
 	if !filepath.IsAbs(m.Path) || filepath.Clean(m.Path) != m.Path || m.Path == "/" || len(m.Path) > maxPath || strings.ContainsRune(m.Path, 0) {
 		return errdefs.Invalidf("mount path %.80q must be an absolute path other than /, without repeated slashes or dot segments", m.Path)
 	}

@@ -231,6 +231,12 @@ type Mount struct {
 	ReadOnly  bool
 	// Shared means that other guests or host processes may change the files concurrently.
 	Shared bool
+	// Sub, if set, selects a directory below Dir. Guests may control its parts, so the engine follows no symbolic link in it.
+	Sub string
+	// Foreign means that users of the host own the files. The guest sees Owner in their place, changes no owner, and creates no setuid or
+	// setgid file. An engine that cannot ensure this returns ErrUnsupported.
+	Foreign bool
+	Owner   Owner
 }
 
 // Guest is one entry of List.

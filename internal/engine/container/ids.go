@@ -80,12 +80,16 @@ func (rs *idRanges) mapping(r idRange, program string) (*os.File, error) {
 	return ns, nil
 }
 
-// newMapping creates the namespace in a child that stops before the first instruction of program.
 func newMapping(r idRange, program string) (*os.File, error) {
 	// The overlay writes as the host's root. Unless that has an ID on the disk, the kernel mounts it read-only.
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: r.base(), Size: rangeSize}, {ContainerID: rangeSize, HostID: 0, Size: 1}}
+	return newUserNamespace(ids, ids, program)
+}
+
+// newUserNamespace creates the namespace in a child that stops before the first instruction of program.
+func newUserNamespace(uids, gids []syscall.SysProcIDMap, program string) (*os.File, error) {
 	child, err := os.StartProcess(program, []string{program, "--version"}, &os.ProcAttr{Env: []string{}, Sys: &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, Ptrace: true,
+		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: uids, GidMappings: gids, Ptrace: true,
 	}})
 	if err != nil {
 		return nil, err

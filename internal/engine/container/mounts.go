@@ -15,21 +15,25 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/beneath"
 )
 
 // maxPasswd limits how much of a guest's /etc/passwd is read.
 const maxPasswd = 1 << 20
 
 // cloneMount returns a detached mount of a host directory, idmapped for a guest.
-func cloneMount(m engine.Mount, mapping *os.File) (*os.File, error) {
+func (e *Engine) cloneMount(m engine.Mount, ids idRange, mapping *os.File) (*os.File, error) {
 	if st, err := os.Stat(m.Dir); errors.Is(err, os.ErrNotExist) || err == nil && !st.IsDir() {
 		return nil, errdefs.Invalidf("%s, to be mounted at %s, is not a directory", m.Dir, m.Path)
 	}
-	fd, err := unix.OpenTree(unix.AT_FDCWD, m.Dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if m.Foreign {
+		return e.cloneForeign(m, ids)
+	}
+	mount, err := beneath.Clone(m.Dir, m.Sub)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", m.Dir, err)
 	}
-	mount, attributes := os.NewFile(uintptr(fd), m.Dir), uint64(unix.MOUNT_ATTR_NODEV)
+	attributes := uint64(unix.MOUNT_ATTR_NODEV)
 	if m.ReadOnly {
 		attributes |= unix.MOUNT_ATTR_RDONLY
 	}
@@ -80,7 +84,7 @@ func (e *Engine) Mount(_ context.Context, id types.SandboxID, m engine.Mount) er
 	if err != nil {
 		return err
 	}
-	mount, err := cloneMount(m, mapping)
+	mount, err := e.cloneMount(m, g.rec.IDs, mapping)
 	if err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (s *startOp) open(ctx context.Context) (err error) {
 		return err
 	}
 	for _, m := range s.spec.Mounts {
-		volume, err := cloneMount(m, s.mapping)
+		volume, err := s.e.cloneMount(m, s.g.rec.IDs, s.mapping)
 		if err != nil {
 			return err
 		}

@@ -91,7 +91,7 @@ func (h *Host) resolve(id types.SandboxID, path string) (m engine.Mount, real st
 	deepest := 0
 	for _, one := range g.spec.Mounts {
 		if rest, below := strings.CutPrefix(path, one.Path+"/"); below && len(one.Path) > deepest {
-			m, real, deepest = one, filepath.Join(one.Dir, rest), len(one.Path)
+			m, real, deepest = one, filepath.Join(one.Dir, one.Sub, rest), len(one.Path)
 		}
 	}
 	if deepest == 0 {

@@ -86,8 +86,10 @@ func (e *Engine) serveMounts(id types.SandboxID, list []engine.Mount, common mou
 		}
 	}()
 	for i, m := range list {
-		common.Path, common.ReadOnly = m.Dir, m.ReadOnly
-		r.Dirs[i] = common
+		common.Path, common.Sub, common.ReadOnly = m.Dir, m.Sub, m.ReadOnly
+		if r.Dirs[i] = common; m.Foreign {
+			r.Dirs[i].Foreign = new(mounts.Owner(m.Owner))
+		}
 		r.Dirs[i].SavedAt = origin.UnchangedUntil(m.Dir, common.SavedAt)
 		if st, err := os.Stat(m.Dir); errors.Is(err, os.ErrNotExist) || err == nil && !st.IsDir() {
 			return out, errdefs.Invalidf("sandbox %s: %s, to be mounted at %s, is not a directory", id, m.Dir, m.Path)
@@ -222,7 +224,9 @@ func checkOpenFiles(spec *engine.Spec, files []mounts.OpenFile) error {
 		if i < 0 {
 			continue
 		}
-		replaced, err := f.Replaced(spec.Mounts[i].Dir)
+		inDir := f
+		inDir.Name = filepath.Join(spec.Mounts[i].Sub, f.Name)
+		replaced, err := inDir.Replaced(spec.Mounts[i].Dir)
 		if err != nil {
 			return fmt.Errorf("check the open files of sandbox %s: %w", spec.ID, err)
 		}

@@ -53,14 +53,14 @@ func TestServe(t *testing.T) {
 }
 
 // ask serves a directory, and returns a client and the root inode.
-func ask(t *testing.T, servers *Servers, dir string) (*lisafs.Client, lisafs.Inode) {
+func ask(t *testing.T, servers *Servers, dir Dir) (*lisafs.Client, lisafs.Inode) {
 	t.Helper()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := os.NewFile(uintptr(pair[1]), "server")
-	err = servers.Serve(&Request{Dirs: []Dir{{Path: dir}}, Socks: []*os.File{server}})
+	err = servers.Serve(&Request{Dirs: []Dir{dir}, Socks: []*os.File{server}})
 	_ = server.Close() // the process has its own
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +110,7 @@ func TestPrestartedServer(t *testing.T) {
 	if err := os.WriteFile(dir+"/file", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	client, root := ask(t, s, dir)
+	client, root := ask(t, s, Dir{Path: dir})
 	if n, err := walk(client, root, "file"); n != 1 || err != nil {
 		t.Errorf("a file of a directory that was mounted later: %d found, %v", n, err)
 	}
@@ -133,7 +133,7 @@ func tryServer(t *testing.T, servers *Servers) {
 	if err := os.Symlink("/etc", dir+"/out"); err != nil {
 		t.Fatal(err)
 	}
-	client, root := ask(t, servers, dir)
+	client, root := ask(t, servers, Dir{Path: dir})
 	for _, name := range []string{"..", "/", "/etc", "a/../..", ""} {
 		if n, err := walk(client, root, name); err == nil && n > 0 {
 			t.Errorf("walk to %q: found %d; want nothing", name, n)

@@ -21,6 +21,10 @@ const (
 type Dir struct {
 	Path     string `json:"path"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// Sub selects a directory below Path, without following symbolic links.
+	Sub string `json:"sub,omitempty"`
+	// Foreign is set if users of the host own the files. It is the owner that the guest sees.
+	Foreign *Owner `json:"foreign,omitempty"`
 	// SavedAt is when the guest was saved, if it is restored from a checkpoint.
 	SavedAt time.Time `json:"saved_at,omitzero"`
 	// StandIn makes the server only pretend that files exist. It is set for all directories of a server, or for none.

@@ -75,6 +75,9 @@ func enter(ns *os.File, dirs []Dir, trees []*os.File) error {
 			err := put(to, dirs[i].ReadOnly, func() error {
 				return unix.MoveMount(int(tree.Fd()), "", unix.AT_FDCWD, to, unix.MOVE_MOUNT_F_EMPTY_PATH)
 			})
+			if err == nil && dirs[i].Foreign != nil { // what the host mounts below it later was not offered
+				err = unix.Mount("", to, "", unix.MS_PRIVATE, "")
+			}
 			if err != nil {
 				return fmt.Errorf("mount %s: %w", dirs[i].Path, err)
 			}

@@ -82,12 +82,19 @@ func (o *assignment) serve(fds []int, locks *lockTable) (*lisafs.Server, error) 
 		installStandIn(s)
 	}
 	locks.inherit(fds[len(o.Dirs):][:o.Locks])
+	foreign := foreignDirs{}
 	for i, d := range o.Dirs {
 		c, err := connect(s, fds[i], mountPoint(i), d.ReadOnly)
 		if err != nil {
 			return nil, fmt.Errorf("serve %s: %w", d.Path, err)
 		}
 		locks.watch(c, mountPoint(i), d.SavedAt)
+		if d.Foreign != nil {
+			foreign[c] = *d.Foreign
+		}
+	}
+	if len(foreign) > 0 {
+		foreign.install(s)
 	}
 	for c := range locks.changed {
 		s.StartConnection(c)

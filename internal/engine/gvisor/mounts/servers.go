@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
+	"github.com/cloister-dev/cloister/internal/lib/beneath"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -125,6 +126,9 @@ func (s *Servers) Serve(r *Request) error {
 	if err := one.assign(r, false); !errors.Is(err, unix.ENOSYS) {
 		return err
 	}
+	if slices.ContainsFunc(r.Dirs, func(d Dir) bool { return d.Sub != "" || d.Foreign != nil }) {
+		return errors.New("subpaths and host directories need Linux 5.6 or later")
+	}
 	if one, err = s.start(r.Dirs); err != nil { // before Linux 5.2, a server can get directories only at startup
 		return err
 	}
@@ -134,12 +138,12 @@ func (s *Servers) Serve(r *Request) error {
 // openTrees opens directories so that they can be mounted elsewhere.
 func openTrees(dirs []Dir) (trees []*os.File, err error) {
 	for _, d := range dirs {
-		fd, err := unix.OpenTree(unix.AT_FDCWD, d.Path, unix.OPEN_TREE_CLONE|unix.O_CLOEXEC)
+		tree, err := beneath.Clone(d.Path, d.Sub)
 		if err != nil {
 			closefds.All(trees)
 			return nil, fmt.Errorf("mount %s: %w", d.Path, err)
 		}
-		trees = append(trees, os.NewFile(uintptr(fd), d.Path))
+		trees = append(trees, tree)
 	}
 	return trees, nil
 }
