@@ -179,6 +179,9 @@ func (c *Client) CreateSandbox(ctx context.Context, in CreateSandboxRequest) (Sa
 	if err == nil && out.AllowInternet && !in.Egress.empty() && out.Egress.empty() { // older servers ignore unknown fields
 		return Sandbox{}, errors.Join(errors.New("the server is too old for outbound rules"), c.KillSandbox(ctx, out.ID))
 	}
+	if err == nil && hasSubPath(in.Volumes) && !hasSubPath(out.Volumes) { // the sandbox has the whole volume
+		return Sandbox{}, errors.Join(errors.New("the server is too old for subpaths of volumes"), c.KillSandbox(ctx, out.ID))
+	}
 	return out, err
 }
 

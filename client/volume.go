@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
+	"path"
+	"slices"
 	"time"
 )
 
@@ -34,6 +37,10 @@ type Volume struct {
 	// MovingTo is the destination node of a move in progress. MovedBytes is its progress.
 	MovingTo   string `json:"moving_to,omitempty"`
 	MovedBytes int64  `json:"moved_bytes,omitempty"`
+	// HostPath is set if the volume is an existing directory of the hosts. ReadOnly and Owner are as in CreateVolumeRequest.
+	HostPath string `json:"host_path,omitempty"`
+	ReadOnly bool   `json:"read_only,omitempty"`
+	Owner    string `json:"owner,omitempty"`
 	// Token grants access to its files for as long as the caller's key or session may use volumes. Lists omit it.
 	Token string `json:"token,omitempty"`
 }
@@ -45,6 +52,12 @@ type VolumeMount struct {
 	// Path is the mount point in the sandbox.
 	Path     string `json:"path"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// SubPath is the directory of the volume to mount, or empty for all of it. A writable mount creates it.
+	SubPath string `json:"sub_path,omitempty"`
+}
+
+func hasSubPath(mounts []VolumeMount) bool {
+	return slices.ContainsFunc(mounts, func(m VolumeMount) bool { return path.Clean(m.SubPath) != "." })
 }
 
 // CreateVolumeRequest is the body of POST /v1/volumes.
@@ -59,6 +72,13 @@ type CreateVolumeRequest struct {
 	// From is a volume to copy. Snapshot creates a read-only copy.
 	From     string `json:"from,omitempty"`
 	Snapshot bool   `json:"snapshot,omitempty"`
+	// HostPath makes an existing directory of the hosts the volume. It requires an administrator of the cluster. The next fields apply only to it.
+	HostPath string `json:"host_path,omitempty"`
+	// Node is the name or ID of the only node that has the directory. Without it, all nodes that have the directory must have the same files.
+	Node     string `json:"node,omitempty"`
+	ReadOnly bool   `json:"read_only,omitempty"`
+	// Owner is the UID:GID that the files have in sandboxes. The default is 1000:1000.
+	Owner string `json:"owner,omitempty"`
 }
 
 // UpdateVolumeRequest is the body of PATCH /v1/volumes/{id}.
@@ -87,6 +107,16 @@ func (c *Client) GetVolume(ctx context.Context, ref string) (Volume, error) {
 func (c *Client) CreateVolume(ctx context.Context, req CreateVolumeRequest) (Volume, error) {
 	var out Volume
 	_, err := c.call(ctx, http.MethodPost, "/v1/volumes", req, &out)
+	if err == nil && req.HostPath != "" && out.HostPath == "" { // it has created an empty volume
+		return Volume{}, errors.Join(errors.New("the server is too old for host directories: upgrade it"), c.DeleteVolume(ctx, out.ID))
+	}
+	return out, err
+}
+
+// MountVolume mounts a volume in a running sandbox, for the rest of its lifetime.
+func (c *Client) MountVolume(ctx context.Context, sandbox string, m VolumeMount) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPost, "/v1/sandboxes/"+url.PathEscape(sandbox)+"/mounts", m, &out)
 	return out, err
 }
 
@@ -118,7 +148,7 @@ func (c *Client) MoveVolume(ctx context.Context, ref, node string) (Volume, erro
 	return out, err
 }
 
-// DeleteVolume deletes a volume and its files.
+// DeleteVolume deletes a volume and its files. Those of a host directory remain.
 func (c *Client) DeleteVolume(ctx context.Context, ref string) error {
 	_, err := c.call(ctx, http.MethodDelete, "/v1/volumes/"+url.PathEscape(ref), nil, nil)
 	return err

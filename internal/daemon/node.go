@@ -312,6 +312,7 @@ func (d *daemon) agentConfig(capacity types.Resources) agent.Config {
 		Name: d.cfg.NodeName, Version: d.version, Architecture: runtime.GOARCH, Kernel: kernel(),
 		Capacity: capacity, ScratchDir: d.path("node", "scratch"), ProxyEnv: d.cfg.SandboxProxyEnv(), Projects: types.ParseDedication(d.cfg.ContainerProjects),
 		FilesDir: d.path("node", "files"), VolumesDir: d.path("node", "volumes"), StorageDirs: d.cfg.StorageDirs, StoragePlugins: d.cfg.StoragePlugins,
+		HostPaths: d.cfg.HostPaths, DataDir: d.cfg.DataDir,
 		StorageSecrets: d.cfg.StorageSecrets, StorageMounts: storageMounts(d.cfg.DataDir),
 		MaxStarting: d.cfg.MaxConcurrentStarts, WarmMin: d.cfg.PoolMin, WarmMax: poolMax, MaxPrestarted: parked, MaxResident: d.cfg.ResidentGuests,
 		ReportInterval: d.cfg.NodeHeartbeat, ReportDelay: 5 * time.Millisecond, IdleCPUPercent: d.cfg.IdleCPU,

@@ -28,7 +28,7 @@ func (sc sandboxCommands) sandboxCommand() *cobra.Command {
 			"  cloister sandbox kill inx8o7vmx4f993ay4qv0",
 	}, sc.sandboxList(), sc.sandboxShow(), sc.sandboxCreate(), sc.guestCommands().Exec(), sc.guestCommands().Shell(), sc.guestCommands().Copy(),
 		sc.sandboxSSH(), sc.sandboxForward(), sc.sandboxConnect(),
-		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
+		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxMount(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
 		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxRecover(), sc.sandboxCheckpointEvery(),
 		sc.sandboxRotateToken(), sc.sandboxKill())
 }
@@ -211,7 +211,7 @@ func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	c.MarkFlagsMutuallyExclusive("template", "image")
 	fl.StringArrayVarP(&f.metadata, "metadata", "m", nil, "metadata, as `KEY=VALUE` (repeatable)")
 	fl.StringArrayVarP(&f.env, "env", "e", nil, "environment variable, as `KEY=VALUE` (repeatable)")
-	fl.StringArrayVar(&f.volumes, "volume", nil, "mount a volume, as `NAME:PATH`, or NAME:PATH:ro for read-only (repeatable)")
+	fl.StringArrayVar(&f.volumes, "volume", nil, "mount a volume, as `NAME:PATH`, or NAME:PATH:ro for read-only; NAME/DIR mounts a subpath (repeatable)")
 	fl.StringVar(&f.network, "network", "", "private `network` to join")
 	fl.StringVar(&f.name, "name", "", "DNS `NAME` in the network, in addition to the ID")
 	engineFlag(c, &f.engine, "sandbox `ENGINE`: gvisor, qemu for a VM, or container for trusted work (default: from the template, project or cluster)")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -33,7 +35,8 @@ func (vc volumeCommands) volumeCreate() *cobra.Command {
 		Use:   "create NAME",
 		Short: "Create a volume",
 		Example: "  cloister volume create data\n" +
-			"  cloister volume create datasets --size 10GiB --shared",
+			"  cloister volume create datasets --size 10GiB --shared\n" +
+			"  cloister volume create models --host-path /srv/models --read-only",
 		Args: command.Exactly(1, "a name such as training-data"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cn, err := vc.Target.Connect()
@@ -55,6 +58,10 @@ func (vc volumeCommands) volumeCreate() *cobra.Command {
 	_ = c.RegisterFlagCompletionFunc("class", vc.Complete(0, classNames)) // the flag is defined above
 	c.Flags().StringVar(&limit, "size", "", "size limit, such as 10GiB, reserved on disk immediately (default: no limit)")
 	c.Flags().BoolVar(&req.Shared, "shared", false, "allow several sandboxes to write concurrently (slower)")
+	c.Flags().StringVar(&req.HostPath, "host-path", "", "use this existing `directory` of the hosts, within their setting host-paths (administrators only)")
+	c.Flags().StringVar(&req.Node, "node", "", "with --host-path: the only `node` that has the files (default: every node with that directory)")
+	c.Flags().BoolVar(&req.ReadOnly, "read-only", false, "with --host-path: allow no changes")
+	c.Flags().StringVar(&req.Owner, "owner", "", "with --host-path: the `UID:GID` that the files have in sandboxes (default: "+types.DefaultHostOwner+")")
 	return c
 }
 
@@ -113,6 +120,11 @@ func (vc volumeCommands) volumeShow() *cobra.Command {
 				command.Row(w, "name", v.Name)
 				command.Row(w, "id", v.ID)
 				command.Row(w, "class", v.Class)
+				if v.HostPath != "" {
+					command.Row(w, "host path", v.HostPath)
+					command.Row(w, "read-only", strconv.FormatBool(v.ReadOnly))
+					command.Row(w, "owner", v.Owner)
+				}
 				command.Row(w, "size", command.SizeOrDash(v.SizeBytes))
 				command.Row(w, "snapshot", strconv.FormatBool(v.Snapshot))
 				command.Row(w, "shared", strconv.FormatBool(v.Shared))
@@ -130,6 +142,7 @@ func (vc volumeCommands) volumeRemove() *cobra.Command {
 		Use:               "rm NAME...",
 		Aliases:           []string{"delete"},
 		Short:             "Delete volumes and their files",
+		Long:              "Delete volumes and their files. The files of a host directory remain.",
 		Example:           "  cloister volume rm data",
 		Args:              command.OneOrMore("volumes"),
 		ValidArgsFunction: vc.Complete(0, volumeNames),
@@ -158,24 +171,22 @@ func (vc volumeCommands) volumeRotateToken() *cobra.Command {
 	}
 }
 
-// parseMounts parses NAME:PATH[:ro] arguments.
+// parseMounts parses NAME[/SUBPATH]:PATH[:ro] arguments.
 func parseMounts(args []string) ([]client.VolumeMount, error) {
 	var out []client.VolumeMount
 	for _, arg := range args {
-		name, path, ok := strings.Cut(arg, ":")
-		path, readOnly := strings.CutSuffix(path, ":ro")
-		path = strings.TrimSuffix(path, ":rw")
-		if !ok || name == "" || !strings.HasPrefix(path, "/") {
-			return nil, &command.UsageError{Err: fmt.Errorf("volume %q: expected NAME:PATH or NAME:PATH:ro, such as data:/data", arg)}
+		m, err := types.ParseMount(arg)
+		if err != nil {
+			return nil, &command.UsageError{Err: err}
 		}
-		out = append(out, client.VolumeMount{Volume: name, Path: path, ReadOnly: readOnly})
+		out = append(out, client.VolumeMount{Volume: m.Name, Path: m.Path, ReadOnly: m.ReadOnly, SubPath: m.SubPath})
 	}
 	return out, nil
 }
 
 // mountText formats a mount in the syntax of --volume.
 func mountText(v client.VolumeMount) string {
-	text := v.Volume + ":" + v.Path
+	text := path.Join(v.Volume, v.SubPath) + ":" + v.Path
 	if v.ReadOnly {
 		text += ":ro"
 	}

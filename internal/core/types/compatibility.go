@@ -27,6 +27,9 @@ type Compatibility struct {
 	// RunsStartup means that the node has CapabilityStartup. NeedsStartup means that the sandbox requires it.
 	RunsStartup  bool `json:"-"`
 	NeedsStartup bool `json:"-"`
+	// MountsSubPaths means that the node has CapabilitySubPaths. NeedsSubPaths means that the sandbox requires it.
+	MountsSubPaths bool `json:"-"`
+	NeedsSubPaths  bool `json:"needs_sub_paths,omitempty"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM. Such a node also restores the checkpoints of other nodes.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }
@@ -47,7 +50,7 @@ const CapabilityGVisorKVM = "kvm_platform"
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{
 		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
-		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers, RunsStartup: n.RunsStartup,
+		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers, RunsStartup: n.RunsStartup, MountsSubPaths: n.MountsSubPaths,
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -63,7 +66,7 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
 		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
 		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM) && (m.Recovers || !source.NeedsRecovery) &&
-		(m.RunsStartup || !source.NeedsStartup)
+		(m.RunsStartup || !source.NeedsStartup) && (m.MountsSubPaths || !source.NeedsSubPaths)
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -135,6 +138,8 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return "runs an earlier version, which has no recovery points: upgrade it"
 	case source.NeedsStartup && !m.RunsStartup:
 		return "runs an earlier version, which cannot run the template's start command at boot: upgrade it"
+	case source.NeedsSubPaths && !m.MountsSubPaths:
+		return "runs an earlier version, which cannot mount a subpath of a volume: upgrade it"
 	case m.SecurityLevel < source.SecurityLevel:
 		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
 	}

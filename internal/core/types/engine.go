@@ -59,6 +59,9 @@ func (e Engine) MountsVolumes() bool { return e != EngineQEMU }
 // MountsRemoteVolumes reports whether the engine can also mount the volumes of storage servers and plugins.
 func (e Engine) MountsRemoteVolumes() bool { return e == EngineGVisor }
 
+// WritesHostDirs reports whether the engine can keep a guest's root from creating setuid files in a host directory.
+func (e Engine) WritesHostDirs() bool { return e == EngineGVisor }
+
 // RunsBuildSteps reports whether the engine can save a sandbox's changes as an image layer.
 func (e Engine) RunsBuildSteps() bool { return e != EngineQEMU }
 

@@ -173,6 +173,8 @@ type Node struct {
 	Recovers bool `json:"recovers,omitempty"`
 	// RunsStartup means that the node has CapabilityStartup.
 	RunsStartup bool `json:"runs_startup,omitempty"`
+	// MountsSubPaths means that the node has CapabilitySubPaths.
+	MountsSubPaths bool `json:"mounts_sub_paths,omitempty"`
 	// Emulates means that the node runs VMs without KVM.
 	Emulates bool `json:"emulates,omitempty"`
 	// Projects are the projects that the node is dedicated to.

@@ -64,8 +64,10 @@ func (v *Volume) NodeLocal() bool {
 // Recoverable reports whether another node can restore it from a backup if its node is lost.
 func (v *Volume) Recoverable() bool { return v.Driver == StorageBucket && !v.CopiedAt.IsZero() }
 
-// MultiNode reports whether sandboxes on different nodes can use it concurrently.
-func (v *Volume) MultiNode() bool { return v.Shared && v.OnSharedStorage() && !v.InDiskImage() }
+// MultiNode reports whether sandboxes on different nodes can use it concurrently. A host directory can, on the nodes that have it.
+func (v *Volume) MultiNode() bool {
+	return v.Driver == StorageHost || v.Shared && v.OnSharedStorage() && !v.InDiskImage()
+}
 
 // InDiskImage reports whether its files are in a disk image that one node at a time attaches. That enforces a size limit on shared file systems
 // without quotas.
@@ -139,6 +141,8 @@ type VolumeMount struct {
 	// Path is the mount point in the sandbox.
 	Path     string `json:"path"`
 	ReadOnly bool   `json:"read_only,omitempty"`
+	// SubPath is the mounted directory, relative to the top of the volume. It is empty for the whole volume.
+	SubPath string `json:"sub_path,omitempty"`
 	// Shared is copied from the volume.
 	Shared bool `json:"shared,omitempty"`
 }

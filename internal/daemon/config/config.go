@@ -76,6 +76,7 @@ type Config struct {
 
 	StorageClasses []string `name:"storage-classes" group:"Volumes" help:"storage classes in addition to local, each as \"NAME DRIVER KEY=VALUE...\"; only the server's value applies"`
 	StorageDirs    []string `name:"storage-dirs" help:"directories on this host, in addition to the data directory, in which storage classes may store volumes"`
+	HostPaths      []string `name:"host-paths" help:"directories on this host that an administrator may offer as volumes, with everything below them"`
 	StoragePlugins string   `name:"storage-plugins" help:"directory on this host with the plugins of the exec storage driver"`
 	StorageSecrets string   `name:"storage-secrets" help:"directory on this host with the secrets that storage classes refer to, one file per secret"`
 

@@ -40,5 +40,10 @@ func (c *Config) validateStorage() error {
 			errs = append(errs, fmt.Errorf("storage-dirs, storage-plugins and storage-secrets: %q must be the absolute path of a dedicated directory", dir))
 		}
 	}
+	for _, root := range c.HostPaths {
+		if dir := filepath.Clean(root); !filepath.IsAbs(dir) || dir == "/" || types.WithinPath(dir, filepath.Clean(c.DataDir)) {
+			errs = append(errs, fmt.Errorf("host-paths: %q must be an absolute path other than /, outside the data directory", root))
+		}
+	}
 	return errors.Join(errs...)
 }

@@ -14,3 +14,12 @@ func TestClasses(t *testing.T) {
 		}
 	}
 }
+
+func TestHostPaths(t *testing.T) {
+	for root, valid := range map[string]bool{"/srv/": true, "/data-more": true, "srv": false, "/": false, "/data": false, "/srv/../data/node": false} {
+		c := Config{DataDir: "/data", HostPaths: []string{root}}
+		if err := c.validateStorage(); (err == nil) != valid {
+			t.Errorf("%s: %v", root, err)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 
 	"github.com/cloister-dev/cloister/client"
@@ -112,7 +113,7 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	if err := local(cfg.DataDir, rotatedPath).call(ctx, http.MethodGet, nil, nil, &d.rotated); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
 		return nil, fmt.Errorf("check the downgrade: %w", err)
 	}
-	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkSandboxes, d.checkGVisor} {
+	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkVolumes, d.checkSandboxes, d.checkGVisor} {
 		if err := check(ctx); err != nil {
 			return nil, fmt.Errorf("check the downgrade: %w", err)
 		}
@@ -166,6 +167,14 @@ func (d *downgrade) checkRules(ctx context.Context) error {
 	return errors.Join(projectsErr, templatesErr, secretsErr, err)
 }
 
+func (d *downgrade) checkVolumes(ctx context.Context) error {
+	volumes, err := d.api.ListVolumes(ctx)
+	for _, v := range volumes {
+		d.add(4, v.HostPath != "", Loss{"volume", v.Project, v.Name, "cannot be mounted or removed, because it is a host directory; its files remain"})
+	}
+	return err
+}
+
 func (d *downgrade) checkSandboxes(ctx context.Context) error {
 	for s, err := range d.api.AllSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused", "lost", "failed"}, Limit: 1000}) {
 		if err != nil {
@@ -182,6 +191,8 @@ func (d *downgrade) checkSandboxes(ctx context.Context) error {
 		d.add(4, d.rotated[s.ID], Loss{"sandbox", s.Project, s.ID, "accepts its first tokens again"})
 		d.add(4, s.NetworkAddress != "" && s.State == "running", Loss{"sandbox", s.Project, s.ID, "may be unreachable until it is paused and resumed, because it is in a network"})
 		d.add(2, len(s.Volumes) > 0, Loss{"sandbox", s.Project, s.ID, "loses its volumes"})
+		partial := slices.ContainsFunc(s.Volumes, func(m client.VolumeMount) bool { return m.SubPath != "" })
+		d.add(4, partial, Loss{"sandbox", s.Project, s.ID, "gets the whole volume in place of a subpath when it resumes or forks; kill it first"})
 		d.add(3, len(rules.Allow)+len(rules.Deny)+len(rules.InjectHosts) > 0 || rules.Proxied, Loss{"sandbox", s.Project, s.ID, "loses its outbound rules, and all internet access"})
 	}
 	return nil

@@ -89,7 +89,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &meter{disk: cfg.usedDisk}}
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
-		Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
+		HostPaths: cfg.HostPaths, DataDir: cfg.DataDir, Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
 	})
 	a.guests = &guests{
 		used:     cputime.NewMeter(),

@@ -104,6 +104,9 @@ type Config struct {
 	FilesDir string
 	// VolumesDir stores volumes. If it is empty, volumes are rejected.
 	VolumesDir string
+	// HostPaths are the roots of the directories that may be offered as volumes. DataDir is never offered.
+	HostPaths []string
+	DataDir   string
 	// StorageDirs are additional directories that may store volumes. StoragePlugins is the directory of storage plugins.
 	StorageDirs    []string
 	StoragePlugins string

@@ -26,7 +26,7 @@ func (gs *guests) mountsLater() bool {
 	return ok
 }
 
-// canMount checks, before a sandbox is created, that this node can mount its volumes.
+// canMount checks, before a sandbox is created, that this node can mount its volumes. It creates the subpaths of writable mounts.
 func (gs *guests) canMount(ctx context.Context, volumes []types.VolumeMount) error {
 	if len(volumes) == 0 {
 		return nil
@@ -34,24 +34,38 @@ func (gs *guests) canMount(ctx context.Context, volumes []types.VolumeMount) err
 	if caps := gs.engine.Caps(); !slices.Contains(caps.Capabilities, "mounts") {
 		return errdefs.Unsupportedf("node %s cannot mount volumes: its engine %s does not support them", gs.node, caps.Name)
 	}
-	_, err := gs.mountsOf(ctx, volumes)
-	return err
+	for _, v := range volumes {
+		if _, err := gs.mountOf(ctx, v, !v.ReadOnly); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // mountsOf returns the host directories of volumes. It returns ErrConflict for a volume that the node does not have.
 func (gs *guests) mountsOf(ctx context.Context, volumes []types.VolumeMount) ([]engine.Mount, error) {
 	var out []engine.Mount
 	for _, v := range volumes {
-		dir, err := gs.volumes.Files(ctx, v.Volume)
-		if errors.Is(err, errdefs.ErrNotFound) { // a create would mistake ErrNotFound for a missing image
-			err = errdefs.Conflictf("the files of volume %s are missing: %v", v.Name, err)
-		}
+		m, err := gs.mountOf(ctx, v, false)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, engine.Mount{Dir: dir, Path: v.Path, ReadOnly: v.ReadOnly, Shared: v.Shared})
+		out = append(out, m)
 	}
 	return out, nil
+}
+
+func (gs *guests) mountOf(ctx context.Context, v types.VolumeMount, create bool) (engine.Mount, error) {
+	s, err := gs.volumes.Source(ctx, v.Volume, v.SubPath, create)
+	if errors.Is(err, errdefs.ErrNotFound) { // a create would mistake ErrNotFound for a missing image
+		return engine.Mount{}, errdefs.Conflictf("the files of volume %s are missing: %v", v.Name, err)
+	}
+	if err != nil {
+		return engine.Mount{}, fmt.Errorf("volume %s: %w", v.Name, err)
+	}
+	return engine.Mount{
+		Dir: s.Dir, Sub: s.Sub, Path: v.Path, ReadOnly: v.ReadOnly || s.ReadOnly, Shared: v.Shared, Foreign: s.Foreign, Owner: engine.Owner{UID: s.UID, GID: s.GID},
+	}, nil
 }
 
 // mountVolumes mounts the volumes of a claimed warm sandbox.
@@ -99,7 +113,7 @@ func (gs *guests) adoptVolumes(ctx context.Context, in *instance) {
 	}
 	errs := []error{lookupErr}
 	for _, v := range r.Volumes {
-		if lookupErr != nil || v.ReadOnly {
+		if lookupErr != nil || v.ReadOnly || v.SubPath != "" { // the rest of the volume is not this sandbox's
 			continue
 		}
 		top, err := gs.volumes.Adopt(ctx, v.Volume, int(user.UID), int(user.GID))

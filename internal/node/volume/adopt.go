@@ -58,6 +58,9 @@ func uploadOwner(dir fs.FileInfo) (uid, gid int) {
 // Adopt changes the owner of the uploads in a volume that has not been adopted yet. It reports whether the top directory must change too.
 // The caller does that through the sandbox, which caches its attributes. An interrupted adoption continues with the next call.
 func (k *Manager) Adopt(ctx context.Context, id types.VolumeID, uid, gid int) (top bool, err error) {
+	if spec, err := k.readRecord(id); err != nil || spec.Driver == types.StorageHost {
+		return false, err
+	}
 	dir, err := k.Files(ctx, id)
 	if err != nil {
 		return false, err

@@ -132,20 +132,20 @@ type request struct {
 	// name is relative to the root; "." is the root itself.
 	name     string
 	partials *partials
+	// foreign means that users of the host own the files. The request then sets no owner, and no setuid or setgid bit.
+	foreign bool
 }
 
 func (k *Manager) open(w http.ResponseWriter, r *http.Request, do func(*request) error) error {
 	id := types.VolumeID(r.PathValue("id"))
-	dir, err := k.Files(r.Context(), id)
+	source, err := k.Source(r.Context(), id, "", false)
 	if err != nil {
 		return err
 	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return fmt.Errorf("open the volume: %w", err)
+	if source.ReadOnly && r.Method != http.MethodGet {
+		return errdefs.Conflictf("its host directory is offered read-only")
 	}
-	defer func() { _ = root.Close() }() // only used for lookups
-	q := &request{w: w, r: r, query: r.URL.Query(), root: root, partials: k.newPartials(id)}
+	q := &request{w: w, r: r, query: r.URL.Query(), partials: k.newPartials(id), foreign: source.Foreign}
 	defer q.partials.close()
 	text := q.query.Get("path")
 	if strings.ContainsRune(text, 0) {
@@ -154,7 +154,12 @@ func (k *Manager) open(w http.ResponseWriter, r *http.Request, do func(*request)
 	if q.name = strings.TrimPrefix(path.Clean("/"+text), "/"); q.name == "" {
 		q.name = "."
 	}
-	return do(q)
+	return source.inRoot(func(root *os.Root) error {
+		if q.root = root; q.foreign {
+			k.dropPartials(r.Context(), id, root.Name())
+		}
+		return do(q)
+	})
 }
 
 func (q *request) respond(status int, v any) error {
@@ -284,7 +289,7 @@ func (q *request) makeParents() error {
 		if q.name[i] != '/' {
 			continue
 		}
-		above := &request{root: q.root, name: q.name[:i]}
+		above := &request{root: q.root, name: q.name[:i], foreign: q.foreign}
 		owner, err := above.attributes(newDirMode)
 		if err != nil {
 			return err
@@ -301,6 +306,9 @@ func (q *request) makeParents() error {
 }
 
 func (q *request) read() error {
+	if info, err := q.root.Stat(q.name); err == nil && info.Mode()&fs.ModeDevice != 0 { // opening one can have effects
+		return errdefs.Invalidf("path %q is not a file", path.Join("/", q.name))
+	}
 	// Without O_NONBLOCK, opening a FIFO without a writer would block.
 	f, err := q.root.OpenFile(q.name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {

@@ -74,6 +74,8 @@ func (k *Manager) driverOf(h storageSpec) (driver, error) {
 		return nil, errdefs.Unsupportedf("node %s does not store volumes", k.cfg.Node)
 	}
 	switch dir := h.Parameters["dir"]; {
+	case h.Driver == types.StorageHost:
+		return &hostDriver{manager: k, HostDir: types.HostDirOf(h.Parameters)}, nil
 	case h.Driver == types.StorageExec:
 		return k.plugin(h)
 	case h.Driver == types.StorageBucket:

@@ -34,6 +34,9 @@ type Config struct {
 	// Dirs are additional host directories that may store volumes. Plugins is the directory of executables for the exec driver.
 	Dirs    []string
 	Plugins string
+	// HostPaths are the roots of the directories that may be offered as volumes. DataDir is never offered.
+	HostPaths []string
+	DataDir   string
 	// Bucket stores the backups of volumes whose class uses it. It may be nil.
 	Bucket backup.Store
 	// Secrets is the directory with the secrets that storage classes refer to. Mounts is where remote file systems are mounted, and must be
@@ -142,6 +145,9 @@ func (k *Manager) put(ctx context.Context, v *agentv1.Volume, created bool) erro
 	d, err := k.driverOf(specOfVolume(v))
 	if err != nil {
 		return err
+	}
+	if host, ok := d.(*hostDriver); ok {
+		return host.register(ctx, id, specOfVolume(v))
 	}
 	if err := k.writeRecord(id, specOfVolume(v)); err != nil { // first, so that whatever is created can be removed
 		return err

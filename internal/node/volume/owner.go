@@ -23,6 +23,9 @@ const maxID = 1<<32 - 2
 // attributes returns the owner and mode for a new file or directory. They come from the query, else from the file that it replaces, else
 // from its directory's owner and the given mode.
 func (q *request) attributes(mode int64) (owner, error) {
+	if q.foreign {
+		mode &^= foreignUmask
+	}
 	o := owner{uid: -1, gid: -1, mode: mode}
 	like, err := q.root.Lstat(q.name)
 	if err == nil && like.Mode().IsRegular() {
@@ -49,7 +52,21 @@ func (q *request) attributes(mode int64) (owner, error) {
 			part.set(n)
 		}
 	}
-	return o, nil
+	return o, q.checkForeign(q.query.Get("uid")+q.query.Get("gid") != "", o.mode)
+}
+
+const (
+	setID = 0o6000
+	// foreignUmask keeps the host's other users from changing an upload.
+	foreignUmask = 0o022
+)
+
+// checkForeign rejects an owner or a mode that a file in a host directory must not get.
+func (q *request) checkForeign(setsOwner bool, mode int64) error {
+	if q.foreign && (setsOwner || mode > 0 && mode&setID != 0) {
+		return errdefs.Invalidf("files in a host directory cannot be given an owner, or the setuid or setgid bit")
+	}
+	return nil
 }
 
 // apply applies the owner and then the mode, because chown clears the setuid and setgid bits.
@@ -117,6 +134,12 @@ func (q *request) change() error {
 		default:
 			part.set(*n)
 		}
+	}
+	if err := q.checkForeign(o.uid >= 0 || o.gid >= 0, o.mode); err != nil {
+		return err
+	}
+	if info, err := q.root.Stat(q.name); q.foreign && err == nil && !info.IsDir() && !info.Mode().IsRegular() {
+		return errdefs.Invalidf("path %q is neither a file nor a directory", path.Join("/", q.name))
 	}
 	if err := o.apply(q.root, q.name); err != nil {
 		return err

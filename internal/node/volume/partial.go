@@ -104,7 +104,7 @@ func (k *Manager) sweepPartials(ctx context.Context) {
 	for id := range findPartials(k.cfg.Dir) {
 		d, err := k.recordedDriver(id)
 		switch d.(type) {
-		case *rbdDriver, *plugin:
+		case *rbdDriver, *plugin, *hostDriver:
 			continue
 		}
 		if err == nil {

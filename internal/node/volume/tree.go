@@ -180,16 +180,18 @@ type treeReceiver struct {
 	// base is where root is in the volume.
 	base     string
 	partials *partials
+	// foreign is as in request.
+	foreign bool
 }
 
 // receiveTree extracts a tar stream into a directory. If the stream is interrupted, the files received so far remain.
 func (q *request) receiveTree() error {
-	exact := q.query.Get(exactParam) == "true"
+	exact := q.query.Get(exactParam) == "true" && !q.foreign
 	if !exact && q.name != "." {
 		if err := q.makeParents(); err != nil {
 			return err
 		}
-		if err := (&request{root: q.root, name: q.name}).makeOne(); err != nil {
+		if err := (&request{root: q.root, name: q.name, foreign: q.foreign}).makeOne(); err != nil {
 			return err
 		}
 	}
@@ -198,7 +200,7 @@ func (q *request) receiveTree() error {
 		return err
 	}
 	defer func() { _ = top.Close() }() // only used for lookups
-	t := &treeReceiver{root: top, buf: make([]byte, 128<<10), base: q.name, partials: q.partials}
+	t := &treeReceiver{root: top, buf: make([]byte, 128<<10), base: q.name, partials: q.partials, foreign: q.foreign}
 	if info, err := top.Stat("."); err != nil {
 		return err
 	} else if !exact {
@@ -258,6 +260,11 @@ func (t *treeReceiver) take(h *tar.Header, from io.Reader) error {
 	if h.Name == "" {
 		h.Name = "."
 	}
+	if t.foreign {
+		if err := t.restrict(h); err != nil {
+			return err
+		}
+	}
 	switch h.Typeflag {
 	case tar.TypeDir:
 		return t.dir(h)
@@ -269,6 +276,16 @@ func (t *treeReceiver) take(h *tar.Header, from io.Reader) error {
 		return t.file(h, from)
 	}
 	return nil
+}
+
+// restrict prepares an entry for a host directory. It gets the owner of the file that it replaces, or else of its directory.
+func (t *treeReceiver) restrict(h *tar.Header) (err error) {
+	if h.Typeflag == tar.TypeLink { // its target could be a setuid file or a device
+		return errdefs.Invalidf("hard links cannot be uploaded to a host directory")
+	}
+	h.Mode &^= setID | foreignUmask
+	*t.newOwner, err = (&request{root: t.root, name: h.Name}).attributes(0)
+	return err
 }
 
 func (t *treeReceiver) dir(h *tar.Header) error {

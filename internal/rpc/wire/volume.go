@@ -13,7 +13,7 @@ func MountsFromWire(w []*agentv1.VolumeMount) []types.VolumeMount {
 	out := make([]types.VolumeMount, 0, len(w))
 	for _, m := range w {
 		out = append(out, types.VolumeMount{
-			Volume: types.VolumeID(m.GetVolumeId()), Name: m.GetName(), Path: m.GetPath(), ReadOnly: m.GetReadOnly(), Shared: m.GetShared(),
+			Volume: types.VolumeID(m.GetVolumeId()), Name: m.GetName(), Path: m.GetPath(), ReadOnly: m.GetReadOnly(), Shared: m.GetShared(), SubPath: m.GetSubPath(),
 		})
 	}
 	return out
@@ -26,7 +26,7 @@ func MountsToWire(all []types.VolumeMount) []*agentv1.VolumeMount {
 	}
 	out := make([]*agentv1.VolumeMount, 0, len(all))
 	for _, m := range all {
-		out = append(out, &agentv1.VolumeMount{VolumeId: string(m.Volume), Name: m.Name, Path: m.Path, ReadOnly: m.ReadOnly, Shared: m.Shared})
+		out = append(out, &agentv1.VolumeMount{VolumeId: string(m.Volume), Name: m.Name, Path: m.Path, ReadOnly: m.ReadOnly, Shared: m.Shared, SubPath: m.SubPath})
 	}
 	return out
 }

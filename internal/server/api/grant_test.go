@@ -149,6 +149,8 @@ func TestReachingExistingDataNeedsBothGrants(t *testing.T) {
 		{"/sandboxes", `{"templateID":"base",` + network + `}`, "create:sandboxes", "use:networks"},
 		{"/v1/sandboxes", `{` + network + `}`, "create:sandboxes", "use:networks"},
 		{"/v1/vms", `{"name":"a",` + network + `}`, "create:vms", "use:networks"},
+		{"/v2/sandboxes", `{"templateID":"base","metadata":{"cloister.dev/mounts":"data:/data"}}`, "create:sandboxes", "use:volumes"},
+		{"/v1/sandboxes/" + missingSandboxID + "/mounts", `{"volume":"data","path":"/data"}`, "use:sandboxes", "use:volumes"},
 		{"/v1/volumes", `{"name":"copy","from":"data"}`, "create:volumes", "use:volumes"},
 		{"/v1/vms/web/duplicate", `{"name":"copy"}`, "use:vms", "create:vms"},
 	} {

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
 // TestGuardsHoldOnEveryRoute sets up a guard, calls every route, and checks after each call that the guard still holds.
@@ -20,6 +21,7 @@ func TestGuardsHoldOnEveryRoute(t *testing.T) {
 	receiver := newReceiver(t)
 	for name, guard := range map[string]func(*testing.T, *securityCluster){
 		"base template": onlyAdministratorsChangeBase, "secrets": viewersReadNoSecrets, "quota": nothingExceedsTheQuota, "VM credential": credentialOpensOnlyItsVM,
+		"host directory": onlyAdministratorsOfferDirectories,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { guard(t, newSecurityCluster(t, receiver, nil)) })
@@ -39,6 +41,37 @@ func onlyAdministratorsChangeBase(t *testing.T, c *securityCluster) {
 			before := base()
 			if x.send(t, pattern); base() != before {
 				t.Errorf("%s changed the template %s", pattern, ref)
+			}
+		}
+	}
+}
+
+func onlyAdministratorsOfferDirectories(t *testing.T, c *securityCluster) {
+	t.Helper()
+	x := c.newTenant(t, "course")
+	offer := func(key string) int {
+		return x.as(key).send(t, "POST /v1/volumes", withBody(strings.NewReader(`{"name":"offered","host_path":"/srv/a","read_only":true}`))).Code
+	}
+	_, granted := x.newKey(t, `{"name":"granted","role":"viewer","may":["create:volumes"]}`)
+	for i, key := range []string{x.key, granted.key, c.KeyAs(t, types.KeySandboxes), signedIn(t, c.Cluster, "ada", "owner", "course")} {
+		if status := offer(key); status != http.StatusForbidden {
+			t.Errorf("caller %d offered a directory: %d", i, status)
+		}
+	}
+	if status := offer(c.admin.key); status != http.StatusCreated {
+		t.Errorf("an administrator offered a directory: %d", status)
+	}
+	course := types.InProject(t.Context(), "course")
+	v, err := c.Server.Volumes.Create(course, volumes.Request{Name: "offered", Host: types.HostDir{Path: "/srv/a", ReadOnly: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	x.ids["volumes"], x.words["VOLUME"] = string(v.ID), string(v.ID)
+	for _, pattern := range tenantRoutes(t, changes, creates) {
+		x.send(t, pattern)
+		for _, now := range c.Server.Volumes.List(course) {
+			if now.Driver == types.StorageHost && (now.ID != v.ID || now.HostDir() != v.HostDir()) {
+				t.Fatalf("%s gave the project the directory %+v", pattern, now.Volume)
 			}
 		}
 	}
@@ -72,6 +105,9 @@ func nothingExceedsTheQuota(t *testing.T, c *securityCluster) {
 		}
 		for _, pattern := range tenantRoutes(t, reads, streams, creates, changes) {
 			if strings.HasPrefix(pattern, "DELETE") || strings.HasSuffix(pattern, "/pause") { // the objects are still needed
+				continue
+			}
+			if strings.HasSuffix(pattern, "/mounts") { // a volume would rule out the snapshots
 				continue
 			}
 			_, before := quotas.Of("course")

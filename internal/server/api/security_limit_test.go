@@ -38,6 +38,7 @@ var limits = map[string]limitTest{
 	"PUT /v1/files/{hash}":                   rejects("exceeds the limit of 2 KiB", strings.Repeat("x", 2049)),
 	"PUT /uploads/{hash}":                    rejects("exceeds the limit of 2 KiB", strings.Repeat("x", 2049)),
 	"POST /v1/volumes":                       reaches("limit of 3 volumes", 3, nil),
+	"POST /v1/sandboxes/{id}/mounts":         reaches("limit of 16 mounts", 17, nil),
 	"POST /volumes":                          reaches("limit of 3 volumes", 3, nil),
 	"PATCH /v1/volumes/{id}":                 reaches("GiB disk", 20, limitDiskTo20GiB),
 	"POST /secrets":                          reaches("secret_limit_reached", 3, nil),

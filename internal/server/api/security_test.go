@@ -98,6 +98,7 @@ var effects = map[effect][]string{
 	creates: {
 		"POST /v1/sandboxes", "POST /v2/sandboxes", "POST /sandboxes", "POST /v1/sandboxes/{id}/fork", "POST /sandboxes/{id}/fork", "POST /v1/sandboxes/{id}/snapshots", "POST /sandboxes/{id}/snapshots",
 		"POST /v1/templates", "POST /v2/templates", "POST /v3/templates", "POST /v2/templates/{id}/builds/{build}", "POST /v1/templates/{id}/push", "PUT /v1/templates/{id}/tags", "POST /templates/tags",
+		"POST /v1/sandboxes/{id}/mounts",
 		"POST /v1/volumes", "POST /volumes", "PATCH /v1/volumes/{id}", "POST /v1/networks", "PATCH /v1/networks/{name}",
 		"POST /v1/vms", "POST /vms", "PATCH /v1/vms/{id}", "POST /v1/vms/{id}/duplicate", "POST /v1/vms/{id}/snapshots", "POST /v1/vms/{id}/credentials", "POST /v1/vms/{id}/tickets", "POST /v1/images",
 		"POST /v1/workshops", "PATCH /v1/workshops/{id}", "POST /v1/workshops/{id}/participants", "POST /v1/workshops/{id}/join",
@@ -167,6 +168,7 @@ var examples = map[string]string{
 	"PUT /v1/files/{hash}":                   `NEW`,
 	"PUT /uploads/{hash}":                    `NEW`,
 	"POST /v1/volumes":                       `{"name":"NEW","from":"VOLUME"}`,
+	"POST /v1/sandboxes/{id}/mounts":         `{"volume":"VOLUME","sub_path":"NEW","path":"/NEW","read_only":true}`,
 	"POST /volumes":                          `{"name":"NEW"}`,
 	"PATCH /v1/volumes/{id}":                 `{"size_bytes":SIZE}`,
 	"POST /secrets":                          `{"name":"NEW","value":"v"}`,

@@ -111,7 +111,8 @@ func TestEachGrantAllowsItsRoutes(t *testing.T) {
 			w := ada.do(method, target, body)
 			open := w.Code != http.StatusForbidden
 			copies := strings.HasSuffix(r.Pattern, "sandboxes/{id}/fork") || strings.HasSuffix(r.Pattern, "sandboxes/{id}/snapshots") // these need two grants
-			if want := rbac.Allows([]string{grant}, api.ActionOf(r.Pattern, r.Needs)) && !copies; open != want {
+			mounts := strings.HasSuffix(r.Pattern, "/mounts")
+			if want := rbac.Allows([]string{grant}, api.ActionOf(r.Pattern, r.Needs)) && !copies && !mounts; open != want {
 				t.Errorf("%s with %s: %d %s", r.Pattern, grant, w.Code, w.Body)
 			}
 			opened[r.Pattern] = opened[r.Pattern] || open

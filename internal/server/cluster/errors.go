@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -45,6 +46,8 @@ func CheckSupported(node types.NodeID, asked SandboxSettings, got *agentv1.Sandb
 		what = "does not support projects"
 	case len(asked.GetVolumes()) != len(got.GetVolumes()):
 		what = "does not support volumes"
+	case !slices.EqualFunc(asked.GetVolumes(), got.GetVolumes(), func(a, b *agentv1.VolumeMount) bool { return a.GetSubPath() == b.GetSubPath() }):
+		what = "does not support subpaths of volumes"
 	case asked.GetMetadata()[types.KeyNetwork] != "" && got.GetNetworkAddress() == "":
 		what = "does not support sandbox networks"
 	default:

@@ -196,7 +196,10 @@ func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resumin
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
 		}
 	}
-	ask.MadeOn = ask.MadeOn.WithRules(box.Egress)
+	ask.MadeOn = ask.MadeOn.WithRules(box.Egress).WithMounts(box.Volumes)
+	if err := mg.volumes.RestrictMove(ctx, box, &ask); err != nil {
+		return ask, tiedIfConflict(err)
+	}
 	switch t, err := mg.templates.Records.Template(ctx, string(box.TemplateID)); {
 	case err == nil:
 		if err := cluster.TemplateConstraints(&ask, t); err != nil {

@@ -149,7 +149,7 @@ func (mg *Migrator) promotePoint(ctx context.Context, r types.Replica) error {
 		}
 		r.Generation = max(r.Generation, box.Generation)
 	}
-	r.MadeOn, r.At = r.MadeOn.WithRules(r.Sandbox.Egress).WithRecovery(), time.Now().UTC()
+	r.MadeOn, r.At = r.MadeOn.WithRules(r.Sandbox.Egress).WithMounts(r.Sandbox.Volumes).WithRecovery(), time.Now().UTC()
 	if err := mg.cluster.Replicas.CreateReplica(ctx, r); err != nil {
 		return errors.Join(err, mg.cluster.ReloadReplica(ctx, r.ID))
 	}

@@ -389,9 +389,9 @@ func (p *copyPlan) holderTest(box *types.Sandbox, home *nodeView, r types.Replic
 // a newer one.
 func restoreRequirements(box *types.Sandbox, on *types.Compatibility) *types.Compatibility {
 	if on == nil || box.PausedKind != types.CheckpointFiles {
-		return on.For(box).WithRules(box.Egress)
+		return on.For(box).WithRules(box.Egress).WithMounts(box.Volumes)
 	}
-	return on.ForBoot().For(box).WithRules(box.Egress)
+	return on.ForBoot().For(box).WithRules(box.Egress).WithMounts(box.Volumes)
 }
 
 // prefetches plans the prefetching of templates and snapshots.

@@ -92,6 +92,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
 		n.Recovers = n.Recovers || slices.Contains(e.GetCapabilities(), types.CapabilityRecovery)
 		n.RunsStartup = n.RunsStartup || slices.Contains(e.GetCapabilities(), types.CapabilityStartup)
+		n.MountsSubPaths = n.MountsSubPaths || slices.Contains(e.GetCapabilities(), types.CapabilitySubPaths)
 		n.Emulates = n.Emulates || e.GetName() == vms.EngineName && slices.Contains(e.GetCapabilities(), "tcg")
 		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {

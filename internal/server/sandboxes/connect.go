@@ -129,7 +129,7 @@ func (c *Manager) joinVolumes(ctx context.Context, box *types.Sandbox) error {
 	if box.State != types.StatePaused {
 		return nil
 	}
-	if v, ok := c.volumes.Anchor(box); !ok || v.Node == box.NodeID {
+	if v, ok := c.volumes.Anchor(box); (!ok || v.Node == box.NodeID) && !c.volumes.Stranded(ctx, box) {
 		return nil
 	}
 	return c.MoveForResume(ctx, box.ID, box.NodeID)

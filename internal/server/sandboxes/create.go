@@ -118,7 +118,10 @@ func (c *Manager) choose(ctx context.Context, o *createSpec) (scheduler.Decision
 		}
 	}
 	d.Candidates = d.Candidates[:1]
-	return d, o.volumes.Attach(ctx, node)
+	if err = o.volumes.Attach(ctx, node); !errors.Is(err, volumes.ErrNoHostDir) || o.request.Only != "" || ctx.Err() != nil {
+		return d, err
+	}
+	return c.chooseAnother(ctx, o, node, err)
 }
 
 // createSpec is a validated create, ready for the scheduler and the node.
@@ -147,6 +150,9 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		return createSpec{}, err
 	}
 	resolved := *req // the idempotency key covers the original
+	if resolved.Volumes, err = volumes.WithMetadata(req.Volumes, req.Metadata); err != nil {
+		return createSpec{}, err
+	}
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
 		return createSpec{}, err
 	}
@@ -161,15 +167,15 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err != nil {
 		return createSpec{}, err
 	}
-	vols, err := c.volumes.Reserve(ctx, req.Volumes)
+	vols, err := c.volumes.Reserve(ctx, resolved.Volumes)
 	if err != nil {
 		return createSpec{}, err
 	}
-	if err := checkRemoteVolume(types.Engine(msg.GetEngine()), vols.Remote); err != nil {
+	if err := checkVolumes(types.Engine(msg.GetEngine()), vols); err != nil {
 		vols.Release(err)
 		return createSpec{}, err
 	}
-	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
+	ask.Only, ask.MadeOn, msg.Volumes = vols.Node, ask.MadeOn.WithMounts(vols.Mounts), wire.MountsToWire(vols.Mounts)
 	return createSpec{request: ask, msg: msg, template: template.ID, build: build.ID, volumes: *vols, injection: inject}, nil
 }
 

@@ -20,24 +20,11 @@ import (
 func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes map[string]string) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
 	defer cancel()
-	if _, err := c.cluster.Resolve(ctx, id); err != nil { // before the lock, which another project must not take
-		return types.Sandbox{}, err
-	}
-	release, err := c.cluster.Locks.Acquire(ctx, id)
+	h, release, err := c.lockRunning(ctx, id, "change its metadata")
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	defer release()
-	if box, _ := c.cluster.Index.Get(id); box.State == types.StateMigrating { // see cluster.Handle.Locked
-		return types.Sandbox{}, errdefs.Unavailablef("the move of sandbox %s was interrupted; retry in a few seconds", id)
-	}
-	h, err := c.cluster.Resolve(ctx, id)
-	if err != nil {
-		return types.Sandbox{}, err
-	}
-	if h.Sandbox.State == types.StatePaused {
-		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused: resume it before you change its metadata", id)
-	}
 	metadata, err := mergeMetadata(h.Sandbox.Metadata, changes)
 	if err != nil {
 		return types.Sandbox{}, err
@@ -55,9 +42,29 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 }
 
+// lockRunning locks a sandbox that is not paused, until release. purpose completes the error for a paused one.
+func (c *Manager) lockRunning(ctx context.Context, id types.SandboxID, purpose string) (h cluster.Handle, release func(), err error) {
+	if _, err := c.cluster.Resolve(ctx, id); err != nil { // before the lock, which another project must not take
+		return h, nil, err
+	}
+	if release, err = c.cluster.Locks.Acquire(ctx, id); err != nil {
+		return h, nil, err
+	}
+	if box, _ := c.cluster.Index.Get(id); box.State == types.StateMigrating { // see cluster.Handle.Locked
+		err = errdefs.Unavailablef("the move of sandbox %s was interrupted; retry in a few seconds", id)
+	} else if h, err = c.cluster.Resolve(ctx, id); err == nil && h.Sandbox.State == types.StatePaused {
+		err = errdefs.Conflictf("sandbox %s is paused: resume it before you %s", id, purpose)
+	}
+	if err != nil {
+		release()
+		return h, nil, err
+	}
+	return h, release, nil
+}
+
 // checkReservedKeys rejects a key with Cloister's prefix that has no meaning, such as a misspelled one.
 func checkReservedKeys(metadata map[string]string) error {
-	settable := []string{types.KeyCheckpointEvery, types.KeyEngine, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
+	settable := []string{types.KeyCheckpointEvery, types.KeyEngine, types.KeyMounts, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, cluster.KeySticky, cluster.KeyTolerations}
 	for key := range metadata {
 		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat
 		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {

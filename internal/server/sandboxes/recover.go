@@ -135,7 +135,7 @@ func (c *Manager) checkAddress(ctx context.Context, box *types.Sandbox) error {
 func (c *Manager) reserveAgain(ctx context.Context, box *types.Sandbox) (*volumes.Reservation, error) {
 	var wanted []volumes.MountRequest
 	for _, m := range box.Volumes {
-		wanted = append(wanted, volumes.MountRequest{Volume: string(m.Volume), Path: m.Path, ReadOnly: m.ReadOnly})
+		wanted = append(wanted, volumes.MountRequest{Volume: string(m.Volume), Path: m.Path, ReadOnly: m.ReadOnly, SubPath: m.SubPath})
 	}
 	vols, err := c.volumes.Reserve(types.InProject(ctx, box.Project), wanted)
 	switch {

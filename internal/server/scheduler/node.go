@@ -75,6 +75,8 @@ type Request struct {
 	Tolerations []Toleration
 	// Only restricts the request to the node that has the sandbox's volumes. Empty accepts any node.
 	Only types.NodeID
+	// Except has the nodes that lack one of its volumes.
+	Except map[types.NodeID]bool
 	// Strategy, if set, overrides the policy's.
 	Strategy Strategy
 	// Key groups requests for Sticky.

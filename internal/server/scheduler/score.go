@@ -16,7 +16,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	missing, lacks := r.Selector.missing(n.Labels)
 	hasImage := n.hasImage(r.Image)
 	switch {
-	case r.Only != "" && r.Only != n.ID:
+	case r.Only != "" && r.Only != n.ID, r.Except[n.ID]:
 		v.Rejection = NoVolume
 	case n.Cordoned:
 		v.Rejection = Cordoned

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -49,6 +50,8 @@ type Node struct {
 	Emulates bool
 	// ContainerProjects are the projects that it is dedicated to. With any, it has the container engine.
 	ContainerProjects []string
+	// NoHostDirs means that it has none of the directories that are offered as volumes.
+	NoHostDirs atomic.Bool
 	// Room is how many sandboxes fit, or 0 for no limit.
 	Room int
 	// DiskPressure is sent in its reports.

@@ -76,6 +76,9 @@ func (r *Records) DeleteVolume(_ context.Context, v types.Volume) error {
 
 // PutVolume implements agent.v1.
 func (n *Node) PutVolume(_ context.Context, req *agentv1.PutVolumeRequest) (*agentv1.PutVolumeResponse, error) {
+	if err := n.checkHostDir(req.GetVolume().GetStorage()); err != nil {
+		return nil, err
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.err != nil {
@@ -172,13 +175,13 @@ func (n *Node) ReleaseVolume(_ context.Context, req *agentv1.ReleaseVolumeReques
 }
 
 // ProbeStorage implements agent.v1. A node that was told to fail says why.
-func (n *Node) ProbeStorage(context.Context, *agentv1.ProbeStorageRequest) (*agentv1.ProbeStorageResponse, error) {
+func (n *Node) ProbeStorage(_ context.Context, req *agentv1.ProbeStorageRequest) (*agentv1.ProbeStorageResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.err != nil {
 		return nil, n.err
 	}
-	return &agentv1.ProbeStorageResponse{BytesPerSecond: 100 << 20}, nil
+	return &agentv1.ProbeStorageResponse{BytesPerSecond: 100 << 20}, n.checkHostDir(req.GetStorage())
 }
 
 // ResizeVolume implements agent.v1.

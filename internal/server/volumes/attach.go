@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
@@ -27,7 +28,9 @@ func (h *Reservation) locate(volumes []types.Volume) error {
 		}
 		if v.MultiNode() || !v.NodeLocal() && len(used[v.ID]) == 0 {
 			h.relocatable = append(h.relocatable, *v)
-			continue
+			if v.HostDir().Node == "" {
+				continue
+			}
 		}
 		if pinned != nil && pinned.Node != v.Node {
 			return errdefs.Conflictf("volume %s is on node %s and volume %s on node %s: one sandbox cannot mount both",
@@ -48,6 +51,9 @@ func (h *Reservation) ChooseNode(proposed types.NodeID) (types.NodeID, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	node, used := h.Node, s.users()
+	for _, c := range h.claims { // an earlier choice does not count
+		c.node = ""
+	}
 	for i := range h.relocatable {
 		v := &h.relocatable[i]
 		taken := s.pinnedNode(v, len(used[v.ID]) > 0)
@@ -83,6 +89,9 @@ func (s *Manager) pinnedNode(v *types.Volume, used bool) types.NodeID {
 func (h *Reservation) Attach(ctx context.Context, node types.NodeID) error {
 	for i := range h.relocatable {
 		if err := h.manager.attachTo(ctx, &h.relocatable[i], node); err != nil {
+			if h.relocatable[i].Driver == types.StorageHost {
+				err = cluster.MarkedAs(fmt.Errorf("node %s: %w", h.manager.cluster.Nodes.NameOf(node), err), ErrNoHostDir)
+			}
 			return fmt.Errorf("volume %s: %w", h.relocatable[i].Name, err)
 		}
 	}
@@ -113,6 +122,9 @@ func (s *Manager) attachTo(ctx context.Context, v *types.Volume, node types.Node
 
 // ensureAttached makes sure that a reachable node can serve the volume's files. It attaches a relocatable volume elsewhere if necessary.
 func (s *Manager) ensureAttached(ctx context.Context, v *types.Volume) error {
+	if v.Driver == types.StorageHost {
+		return s.attachHostDir(ctx, v)
+	}
 	if err := s.reachable(v); err != nil || v.NodeLocal() || s.cluster.Nodes.IsReporting(v.Node) {
 		return err
 	}

@@ -161,7 +161,7 @@ func (s *Manager) DeleteClass(ctx context.Context, name string) error {
 	}
 	used := 0
 	for _, v := range s.cfg.Records.Volumes() {
-		if v.Class == c.Name {
+		if v.Class == c.Name && v.Driver != types.StorageHost {
 			used++
 		}
 	}

@@ -21,7 +21,7 @@ const copyTimeout = 6 * time.Hour
 
 // clone creates a volume from the files of another one, on the same node. Writers are locked out during the copy.
 func (s *Manager) clone(ctx context.Context, req *Request) (types.Volume, error) {
-	from, err := s.GetRecord(ctx, req.From)
+	from, err := s.getManaged(ctx, req.From, "copied")
 	if err != nil {
 		return types.Volume{}, err
 	}
@@ -132,7 +132,7 @@ func (s *Manager) Resize(ctx context.Context, ref string, size int64) (Volume, e
 	if err := types.CheckVolumeSize(size); err != nil {
 		return Volume{}, err
 	}
-	v, err := s.GetRecord(ctx, ref)
+	v, err := s.getManaged(ctx, ref, "resized")
 	if err != nil {
 		return Volume{}, err
 	}

@@ -21,7 +21,14 @@ func (s *Manager) SingleNode(box *types.Sandbox) []types.Volume {
 // OutliveNode reports whether all volumes of a sandbox survive the loss of its node.
 func (s *Manager) OutliveNode(box *types.Sandbox) bool {
 	all := s.mountedBy(box)
-	return len(all) == len(box.Volumes) && !slices.ContainsFunc(all, func(v types.Volume) bool { return v.NodeLocal() })
+	return !slices.ContainsFunc(box.Volumes, func(m types.VolumeMount) bool {
+		i := slices.IndexFunc(all, hasID(m.Volume))
+		return i < 0 || all[i].NodeLocal() || all[i].HostDir().Node != ""
+	})
+}
+
+func hasID(id types.VolumeID) func(types.Volume) bool {
+	return func(v types.Volume) bool { return v.ID == id }
 }
 
 // mountedBy returns the records of a sandbox's volumes. A restored server may lack some.
@@ -30,7 +37,7 @@ func (s *Manager) mountedBy(box *types.Sandbox) (out []types.Volume) {
 		return nil
 	}
 	for _, m := range box.Volumes {
-		if v, ok := s.cfg.Records.VolumeOf(m.Volume); ok {
+		if v, ok := s.cfg.Records.VolumeOf(m.Volume); ok && !slices.ContainsFunc(out, hasID(v.ID)) {
 			out = append(out, v)
 		}
 	}

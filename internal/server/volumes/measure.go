@@ -42,7 +42,7 @@ type measurement struct {
 
 // isMeasured reports whether a volume counts with the size of its files.
 func isMeasured(cl *cluster.Cluster, v *types.Volume) bool {
-	if v.SizeBytes > 0 {
+	if v.SizeBytes > 0 || v.Driver == types.StorageHost {
 		return false
 	}
 	quota, _ := cl.Quotas.Of(v.Project)

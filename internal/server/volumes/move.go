@@ -30,7 +30,7 @@ func (m *MoveProgress) Bytes() int64 { return m.bytes.Load() }
 // Move moves a node-local volume to another node. If to is empty, the scheduler chooses. The volume is locked during the move.
 // Errors: ErrNotFound, ErrUnsupported if the volume is not node-local, ErrConflict if it is mounted, ErrExhausted if it does not fit.
 func (s *Manager) Move(ctx context.Context, ref string, to types.NodeID) (Volume, error) {
-	v, err := s.GetRecord(ctx, ref)
+	v, err := s.getManaged(ctx, ref, "moved")
 	if err != nil {
 		return Volume{}, err
 	}

@@ -112,7 +112,7 @@ func (s *Manager) Reconcile(ctx context.Context) (Differences, error) {
 	used := s.users()
 	for _, v := range records {
 		switch owner := inv.owner(&v, mountedOn(s.cluster, used[v.ID])); {
-		case v.Removing || s.isLocked(v.ID):
+		case v.Removing || s.isLocked(v.ID) || v.Driver == types.StorageHost:
 		case owner == "" && v.NodeLocal() && (inv.listed[v.Node] || !s.cluster.Nodes.Has(v.Node) && !v.Recoverable()):
 			out.Missing = append(out.Missing, v)
 		case owner != "" && s.cluster.Restoring.Load():

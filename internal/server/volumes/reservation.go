@@ -19,6 +19,8 @@ type MountRequest struct {
 	Path   string `json:"Path"`
 	// ReadOnly allows other sandboxes to read the volume at the same time.
 	ReadOnly bool `json:"ReadOnly,omitempty"`
+	// SubPath is the directory of the volume to mount, or empty for all of it.
+	SubPath string `json:"SubPath,omitempty"`
 }
 
 const (
@@ -79,10 +81,10 @@ type Reservation struct {
 	Mounts []types.VolumeMount
 	// Node is the only node that can mount all the volumes, or empty if any node can.
 	Node types.NodeID
-	// Remote is the name of a volume that is not node-local, or empty if there is none.
-	Remote  string
-	manager *Manager
-	claims  []*claim
+	// Remote is the name of a volume on network storage, and WrittenHostDir that of a host directory with a writable mount. Either may be empty.
+	Remote, WrittenHostDir string
+	manager                *Manager
+	claims                 []*claim
 	// relocatable are the volumes that any node can attach.
 	relocatable []types.Volume
 }
@@ -114,15 +116,8 @@ func (s *Manager) Reserve(ctx context.Context, wanted []MountRequest) (*Reservat
 	}
 	var volumes []types.Volume
 	for _, w := range wanted {
-		v, err := s.GetRecord(ctx, w.Volume)
+		v, m, err := s.resolveMount(ctx, w)
 		if err != nil {
-			return nil, err
-		}
-		if v.Snapshot && !w.ReadOnly {
-			return nil, errdefs.Conflictf("volume %s is a snapshot; mount it read-only or mount a clone of it", v.Name)
-		}
-		m := types.VolumeMount{Volume: v.ID, Name: v.Name, ReadOnly: w.ReadOnly, Shared: v.Shared}
-		if m.Path, err = types.MountPath(w.Path); err != nil {
 			return nil, err
 		}
 		if err := checkOverlap(h.Mounts, &m); err != nil {
@@ -131,8 +126,12 @@ func (s *Manager) Reserve(ctx context.Context, wanted []MountRequest) (*Reservat
 		if err := s.usable(&v); err != nil {
 			return nil, err
 		}
-		h.Mounts, volumes = append(h.Mounts, m), append(volumes, v)
-		if !v.NodeLocal() {
+		if h.Mounts = append(h.Mounts, m); !slices.ContainsFunc(volumes, hasID(v.ID)) {
+			volumes = append(volumes, v)
+		}
+		if host := v.Driver == types.StorageHost; host && !m.ReadOnly {
+			h.WrittenHostDir = v.Name
+		} else if !host && !v.NodeLocal() {
 			h.Remote = v.Name
 		}
 	}
@@ -152,12 +151,14 @@ func (s *Manager) ReserveMounts(mounts []types.VolumeMount) (*Reservation, error
 	return h, s.acquire(h)
 }
 
-// checkOverlap rejects a volume that is listed twice, and a mount path inside another one.
+// checkOverlap rejects files that would be mounted twice, and a mount path inside another one.
 func checkOverlap(others []types.VolumeMount, m *types.VolumeMount) error {
 	for _, o := range others {
 		switch {
-		case o.Volume == m.Volume:
-			return errdefs.Invalidf("volume %s is listed twice, at %s and at %s; mount it once", m.Name, o.Path, m.Path)
+		case o.Volume == m.Volume && (o.SubPath == "" || m.SubPath == "" || types.WithinPath(m.SubPath, o.SubPath) || types.WithinPath(o.SubPath, m.SubPath)):
+			return errdefs.Invalidf("volume %s is listed twice, at %s and at %s; mount it once, or by separate subpaths", m.Name, o.Path, m.Path)
+		case o.Volume == m.Volume && conflicts(m.Shared, useOf(o.ReadOnly), useOf(m.ReadOnly)):
+			return errdefs.Invalidf("volume %s is listed twice, at %s and at %s; mount both read-only, or use a shared volume", m.Name, o.Path, m.Path)
 		case types.WithinPath(m.Path, o.Path), types.WithinPath(o.Path, m.Path):
 			return errdefs.Invalidf("volume %s at %s and volume %s at %s: mount paths must not overlap", o.Name, o.Path, m.Name, m.Path)
 		}
@@ -305,6 +306,10 @@ func (s *Manager) users() map[types.VolumeID][]User {
 	s.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
 		if len(e.Sandbox.Volumes) > 0 && (!e.Sandbox.State.Ended() || cluster.IsLostWithNode(e)) {
 			for _, m := range e.Sandbox.Volumes {
+				if all := out[m.Volume]; len(all) > 0 && all[len(all)-1].Sandbox == e.Sandbox.ID { // another subpath
+					all[len(all)-1].ReadOnly = all[len(all)-1].ReadOnly && m.ReadOnly
+					continue
+				}
 				out[m.Volume] = append(out[m.Volume], User{Sandbox: e.Sandbox.ID, ReadOnly: m.ReadOnly, Paused: e.Sandbox.State == types.StatePaused})
 			}
 		}

@@ -97,6 +97,8 @@ type Request struct {
 	// From is a volume to clone; the clone has the same class. Snapshot makes the clone read-only.
 	From     string
 	Snapshot bool
+	// Host, if set, makes an existing directory the volume. The caller must be an administrator of the cluster.
+	Host types.HostDir
 	// By is the ID of the caller's key, or empty for root.
 	By string
 }
@@ -113,6 +115,9 @@ func (s *Manager) requireServer() error {
 func (s *Manager) Create(ctx context.Context, req Request) (types.Volume, error) {
 	if err := errors.Join(s.requireServer(), types.CheckVolumeName(req.Name)); err != nil {
 		return types.Volume{}, err
+	}
+	if req.Host != (types.HostDir{}) {
+		return s.offer(ctx, &req)
 	}
 	if req.SizeBytes != 0 {
 		if err := types.CheckVolumeSize(req.SizeBytes); err != nil {
@@ -322,6 +327,14 @@ func (s *Manager) Remove(ctx context.Context, ref string) error {
 		return err
 	}
 	defer release()
+	if v.Driver == types.StorageHost {
+		return s.withdraw(ctx, &v)
+	}
+	return s.removeManaged(ctx, v)
+}
+
+// removeManaged deletes the files of a locked volume, and then its record.
+func (s *Manager) removeManaged(ctx context.Context, v types.Volume) (err error) {
 	if v, err = s.cfg.Records.UpdateVolume(ctx, v, func(v *types.Volume) error { v.Removing = true; return nil }); err != nil {
 		return err
 	}

@@ -1118,6 +1118,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/sandboxes/{id}/mounts": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Mount a volume in a running sandbox.
+         * @description The mount lasts for the sandbox's lifetime. Repeating the request has no effect.
+         */
+        post: operations["mountVolume"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sandboxes/{id}/pause": {
         parameters: {
             query?: never;
@@ -2495,7 +2515,7 @@ export interface paths {
         put?: never;
         /**
          * Create a volume.
-         * @description A volume outlives the sandboxes that mount it.
+         * @description A volume outlives the sandboxes that mount it. Only an administrator of the cluster may set host_path.
          */
         post: operations["createVolume"];
         delete?: never;
@@ -2515,7 +2535,10 @@ export interface paths {
         get: operations["getVolume"];
         put?: never;
         post?: never;
-        /** Delete a volume and its files. */
+        /**
+         * Delete a volume and its files.
+         * @description The files of a host directory are not deleted.
+         */
         delete: operations["removeVolume"];
         options?: never;
         head?: never;
@@ -3666,8 +3689,16 @@ export interface components {
             class?: string;
             /** @description A volume whose files to copy. */
             from?: string;
+            /** @description An existing directory of the hosts to use as the volume. It must be within a node's setting host-paths. */
+            host_path?: string;
             /** @description 1 to 128 letters, digits, '-' and '_'. */
             name: string;
+            /** @description Name or ID of the only node that has host_path. Without it, all nodes that have the directory must have the same files in it. */
+            node?: string;
+            /** @description The UID:GID that the files of host_path have in sandboxes. The default is 1000:1000. */
+            owner?: string;
+            /** @description Allow no changes to host_path. */
+            read_only?: boolean;
             shared?: boolean;
             /**
              * Format: int64
@@ -5559,6 +5590,8 @@ export interface components {
             created_at: string;
             /** @description ID of the key that created it. Absent for root on the server. */
             created_by?: string;
+            /** @description The directory of the hosts that has its files. Absent if Cloister manages them. */
+            host_path?: string;
             id: string;
             /** @description IDs of the sandboxes that mount it, including paused ones. */
             mounted_by?: string[];
@@ -5573,7 +5606,11 @@ export interface components {
             name: string;
             /** @description The node that stores its files. */
             node_id?: string;
+            /** @description The UID:GID that the files of the host directory have in sandboxes. */
+            owner?: string;
             project?: string;
+            /** @description The host directory allows no changes. */
+            read_only?: boolean;
             /** @description Any number of sandboxes may write concurrently. Otherwise it allows one writer or any number of readers. */
             shared: boolean;
             /**
@@ -5591,6 +5628,8 @@ export interface components {
             /** @description Mount point in the sandbox. */
             path: string;
             read_only?: boolean;
+            /** @description The directory of the volume to mount, as a relative path without symbolic links. A writable mount creates it. Absent for the whole volume. */
+            sub_path?: string;
             /** @description Volume name. Requests may also use the ID. */
             volume: string;
         };
@@ -8232,6 +8271,43 @@ export interface operations {
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    mountVolume: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["VolumeMount"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };

@@ -95,7 +95,7 @@ func (c Caller) Holder(box *types.Sandbox) types.Holder {
 
 // CheckAttachments denies a new sandbox or VM that mounts volumes, or whose metadata names a network, unless the caller may use these.
 func (c Caller) CheckAttachments(volumes int, metadata map[string]string) error {
-	if volumes > 0 {
+	if volumes > 0 || metadata[types.KeyMounts] != "" {
 		if err := c.Rights.Require("use", "volumes"); err != nil {
 			return err
 		}

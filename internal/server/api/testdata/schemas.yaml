@@ -296,6 +296,10 @@ CreateVolume:
   size_bytes: Size limit, which is allocated on the disk immediately; 0 for none.
   from: A volume whose files to copy.
   snapshot: Make it read-only.
+  host_path: An existing directory of the hosts to use as the volume. It must be within a node's setting host-paths.
+  node: Name or ID of the only node that has host_path. Without it, all nodes that have the directory must have the same files in it.
+  read_only: Allow no changes to host_path.
+  owner: The UID:GID that the files of host_path have in sandboxes. The default is 1000:1000.
 
 CreateWebhook:
   _: A request to create a webhook.
@@ -1168,6 +1172,9 @@ Volume:
   name: Unique within the project.
   class: Its storage class.
   node_id: The node that stores its files.
+  host_path: The directory of the hosts that has its files. Absent if Cloister manages them.
+  read_only: The host directory allows no changes.
+  owner: The UID:GID that the files of the host directory have in sandboxes.
   shared: Any number of sandboxes may write concurrently. Otherwise it allows one writer or any number of readers.
   created_by: ID of the key that created it. Absent for root on the server.
   mounted_by: IDs of the sandboxes that mount it, including paused ones.
@@ -1181,6 +1188,7 @@ Volume:
 
 VolumeMount:
   _: A volume mounted in a sandbox.
+  sub_path: The directory of the volume to mount, as a relative path without symbolic links. A writable mount creates it. Absent for the whole volume.
   volume: Volume name. Requests may also use the ID.
   path: Mount point in the sandbox.
 

@@ -74,6 +74,13 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Request: httpio.JSONBody[client.SetTimeoutRequest](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/sandboxes/{id}/mounts", Handle: h.mount, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "volumes"},
+			ID: "mountVolume", Summary: "Mount a volume in a running sandbox.",
+			Description: "The mount lasts for the sandbox's lifetime. Repeating the request has no effect.",
+			Params:      []httpio.Param{sandboxParam},
+			Request:     httpio.JSONBody[client.VolumeMount](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/pause", Handle: h.pause, Permission: rbac.UseProject,
 			ID: "pauseSandbox", Summary: "Pause a sandbox.",
 			Description: "Saves the sandbox and releases its CPU and memory.",

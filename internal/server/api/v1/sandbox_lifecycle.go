@@ -123,6 +123,22 @@ func (h *sandboxHandler) resize(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
 }
 
+func (h *sandboxHandler) mount(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	var body client.VolumeMount
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	box, err := h.sandboxes.Mount(r.Context(), id, mountFromWire(body))
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, sandboxToWire(box))
+}
+
 // update changes the metadata.
 func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	id, err := sandboxID(r)

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
@@ -30,7 +31,7 @@ func volumeRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "POST", Path: "/v1/volumes", Handle: h.create, Permission: rbac.UseProject,
 			ID: "createVolume", Summary: "Create a volume.",
-			Description: "A volume outlives the sandboxes that mount it.",
+			Description: "A volume outlives the sandboxes that mount it. Only an administrator of the cluster may set host_path.",
 			Request:     httpio.JSONBody[client.CreateVolumeRequest](), Responses: httpio.Created[client.Volume](), Errors: []int{400, 404, 409, 503},
 		},
 		{
@@ -48,8 +49,9 @@ func volumeRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "DELETE", Path: "/v1/volumes/{id}", Handle: h.delete, Permission: rbac.UseProject,
 			ID: "removeVolume", Summary: "Delete a volume and its files.",
-			Params:    []httpio.Param{volumeParam},
-			Responses: httpio.NoContent(), Errors: []int{404, 409, 503},
+			Description: "The files of a host directory are not deleted.",
+			Params:      []httpio.Param{volumeParam},
+			Responses:   httpio.NoContent(), Errors: []int{404, 409, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/volumes/{id}/recover", Handle: h.recover, Permission: rbac.UseProject,
@@ -90,14 +92,35 @@ func (h *volumeHandler) create(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
+	host, err := h.hostDirOf(r, &body)
+	if err != nil {
+		return err
+	}
 	v, err := h.volumes.Create(r.Context(), volumes.Request{
-		Name: body.Name, Class: body.Class, SizeBytes: body.SizeBytes, Shared: body.Shared, From: body.From, Snapshot: body.Snapshot, By: httpio.CallerOf(r).Key(),
+		Name: body.Name, Class: body.Class, SizeBytes: body.SizeBytes, Shared: body.Shared, From: body.From, Snapshot: body.Snapshot, Host: host, By: httpio.CallerOf(r).Key(),
 	})
 	if err != nil {
 		return err
 	}
 	httpio.SetCreated(r, string(v.ID))
 	return httpio.JSON(w, http.StatusCreated, volumeToWire(volumes.Volume{Volume: v}))
+}
+
+// hostDirOf returns the host directory that a request offers, if any. Errors: ErrDenied, ErrNotFound for the node.
+func (h *volumeHandler) hostDirOf(r *http.Request, body *client.CreateVolumeRequest) (types.HostDir, error) {
+	host := types.HostDir{Path: body.HostPath, Node: types.NodeID(body.Node), ReadOnly: body.ReadOnly, Owner: body.Owner}
+	if host.Path == "" {
+		return host, nil
+	}
+	if httpio.CallerOf(r).Rights.Require("change", "projects") != nil {
+		return host, errdefs.Deniedf("only an administrator of the cluster can offer a host directory")
+	}
+	if body.Node == "" {
+		return host, nil
+	}
+	n, err := h.nodes.GetNode(r.Context(), body.Node)
+	host.Node = n.ID
+	return host, err
 }
 
 func (h *volumeHandler) get(w http.ResponseWriter, r *http.Request) error {
@@ -177,6 +200,9 @@ func volumeToWire(v volumes.Volume) client.Volume {
 		ID: string(v.ID), Name: v.Name, Project: v.Project.String(), Class: v.Class, NodeID: string(v.Node), SizeBytes: v.SizeBytes, Snapshot: v.Snapshot, Shared: v.Shared,
 		CreatedAt: v.CreatedAt, CreatedBy: v.CreatedBy, CopiedAt: v.CopiedAt, CopyError: v.CopyError,
 	}
+	if host := v.HostDir(); host.Path != "" {
+		out.HostPath, out.NodeID, out.ReadOnly, out.Owner = host.Path, string(host.Node), host.ReadOnly, host.Owner
+	}
 	if v.Moving != nil {
 		out.MovingTo, out.MovedBytes = string(v.Moving.To), v.Moving.Bytes()
 	}
@@ -187,7 +213,7 @@ func volumeToWire(v volumes.Volume) client.Volume {
 }
 
 func mountToWire(m types.VolumeMount) client.VolumeMount {
-	return client.VolumeMount{Volume: m.Name, Path: m.Path, ReadOnly: m.ReadOnly}
+	return client.VolumeMount{Volume: m.Name, Path: m.Path, ReadOnly: m.ReadOnly, SubPath: m.SubPath}
 }
 
 func mountFromWire(m client.VolumeMount) volumes.MountRequest { return volumes.MountRequest(m) }

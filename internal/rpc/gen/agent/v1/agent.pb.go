@@ -1896,7 +1896,9 @@ type ProbeStorageResponse struct {
 	// Measured by writing and syncing 16 MiB.
 	BytesPerSecond int64 `protobuf:"varint,1,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	// The mean latency of a small synchronous write.
-	Flush         *durationpb.Duration `protobuf:"bytes,2,opt,name=flush,proto3" json:"flush,omitempty"`
+	Flush *durationpb.Duration `protobuf:"bytes,2,opt,name=flush,proto3" json:"flush,omitempty"`
+	// For a host directory, which is not written to: the type and mount point of its file system.
+	FileSystem    string `protobuf:"bytes,3,opt,name=file_system,json=fileSystem,proto3" json:"file_system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1945,6 +1947,13 @@ func (x *ProbeStorageResponse) GetFlush() *durationpb.Duration {
 	return nil
 }
 
+func (x *ProbeStorageResponse) GetFileSystem() string {
+	if x != nil {
+		return x.FileSystem
+	}
+	return ""
+}
+
 // VolumeMount is a volume mounted in a sandbox.
 type VolumeMount struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1954,7 +1963,9 @@ type VolumeMount struct {
 	Path     string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	ReadOnly bool   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// Other sandboxes may write to it concurrently.
-	Shared        bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
+	Shared bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
+	// The directory of the volume to mount; empty for all of it. Only for nodes that announce subpaths.
+	SubPath       string `protobuf:"bytes,6,opt,name=sub_path,json=subPath,proto3" json:"sub_path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2024,6 +2035,110 @@ func (x *VolumeMount) GetShared() bool {
 	return false
 }
 
+func (x *VolumeMount) GetSubPath() string {
+	if x != nil {
+		return x.SubPath
+	}
+	return ""
+}
+
+type MountVolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sandbox.
+	Id            string       `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Mount         *VolumeMount `protobuf:"bytes,2,opt,name=mount,proto3" json:"mount,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountVolumeRequest) Reset() {
+	*x = MountVolumeRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountVolumeRequest) ProtoMessage() {}
+
+func (x *MountVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountVolumeRequest.ProtoReflect.Descriptor instead.
+func (*MountVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *MountVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MountVolumeRequest) GetMount() *VolumeMount {
+	if x != nil {
+		return x.Mount
+	}
+	return nil
+}
+
+type MountVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountVolumeResponse) Reset() {
+	*x = MountVolumeResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountVolumeResponse) ProtoMessage() {}
+
+func (x *MountVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountVolumeResponse.ProtoReflect.Descriptor instead.
+func (*MountVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *MountVolumeResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
 // Peer is a node to fetch from.
 type Peer struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2036,7 +2151,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2163,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[28]
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2176,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -2101,7 +2216,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2228,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[29]
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2241,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FetchRequest) GetImageDigest() string {
@@ -2199,7 +2314,7 @@ type FetchResponse struct {
 
 func (x *FetchResponse) Reset() {
 	*x = FetchResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2326,7 @@ func (x *FetchResponse) String() string {
 func (*FetchResponse) ProtoMessage() {}
 
 func (x *FetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2339,7 @@ func (x *FetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResponse.ProtoReflect.Descriptor instead.
 func (*FetchResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FetchResponse) GetMovedBytes() int64 {
@@ -2260,7 +2375,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2387,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2400,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StoreRequest) GetCheckpointId() string {
@@ -2311,7 +2426,7 @@ type StoreResponse struct {
 
 func (x *StoreResponse) Reset() {
 	*x = StoreResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2438,7 @@ func (x *StoreResponse) String() string {
 func (*StoreResponse) ProtoMessage() {}
 
 func (x *StoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +2451,7 @@ func (x *StoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreResponse.ProtoReflect.Descriptor instead.
 func (*StoreResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StoreResponse) GetMovedBytes() int64 {
@@ -2373,7 +2488,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2500,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2513,7 @@ func (x *Parcel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parcel.ProtoReflect.Descriptor instead.
 func (*Parcel) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Parcel) GetSandbox() *Sandbox {
@@ -2493,7 +2608,7 @@ type DepartRequest struct {
 
 func (x *DepartRequest) Reset() {
 	*x = DepartRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2620,7 @@ func (x *DepartRequest) String() string {
 func (*DepartRequest) ProtoMessage() {}
 
 func (x *DepartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2518,7 +2633,7 @@ func (x *DepartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartRequest.ProtoReflect.Descriptor instead.
 func (*DepartRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DepartRequest) GetId() string {
@@ -2559,7 +2674,7 @@ type DepartResponse struct {
 
 func (x *DepartResponse) Reset() {
 	*x = DepartResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +2686,7 @@ func (x *DepartResponse) String() string {
 func (*DepartResponse) ProtoMessage() {}
 
 func (x *DepartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +2699,7 @@ func (x *DepartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartResponse.ProtoReflect.Descriptor instead.
 func (*DepartResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DepartResponse) GetParcel() *Parcel {
@@ -2620,7 +2735,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2747,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2760,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReceiveRequest) GetParcel() *Parcel {
@@ -2708,7 +2823,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2835,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2848,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReceiveResponse) GetSandbox() *Sandbox {
@@ -2770,7 +2885,7 @@ type ArriveRequest struct {
 
 func (x *ArriveRequest) Reset() {
 	*x = ArriveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2782,7 +2897,7 @@ func (x *ArriveRequest) String() string {
 func (*ArriveRequest) ProtoMessage() {}
 
 func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2795,7 +2910,7 @@ func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveRequest.ProtoReflect.Descriptor instead.
 func (*ArriveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ArriveRequest) GetId() string {
@@ -2829,7 +2944,7 @@ type ArriveResponse struct {
 
 func (x *ArriveResponse) Reset() {
 	*x = ArriveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2956,7 @@ func (x *ArriveResponse) String() string {
 func (*ArriveResponse) ProtoMessage() {}
 
 func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2969,7 @@ func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveResponse.ProtoReflect.Descriptor instead.
 func (*ArriveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ArriveResponse) GetSandbox() *Sandbox {
@@ -2882,7 +2997,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +3009,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3022,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReturnRequest) GetId() string {
@@ -2934,7 +3049,7 @@ type ReturnResponse struct {
 
 func (x *ReturnResponse) Reset() {
 	*x = ReturnResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3061,7 @@ func (x *ReturnResponse) String() string {
 func (*ReturnResponse) ProtoMessage() {}
 
 func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +3074,7 @@ func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnResponse.ProtoReflect.Descriptor instead.
 func (*ReturnResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReturnResponse) GetSandbox() *Sandbox {
@@ -2989,7 +3104,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3116,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3129,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForgetRequest) GetId() string {
@@ -3047,7 +3162,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3174,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3187,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ForgetResponse) GetLoad() *Load {
@@ -3091,7 +3206,7 @@ type RecoverSandboxRequest struct {
 
 func (x *RecoverSandboxRequest) Reset() {
 	*x = RecoverSandboxRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3218,7 @@ func (x *RecoverSandboxRequest) String() string {
 func (*RecoverSandboxRequest) ProtoMessage() {}
 
 func (x *RecoverSandboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3231,7 @@ func (x *RecoverSandboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverSandboxRequest.ProtoReflect.Descriptor instead.
 func (*RecoverSandboxRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecoverSandboxRequest) GetId() string {
@@ -3135,7 +3250,7 @@ type RecoverSandboxResponse struct {
 
 func (x *RecoverSandboxResponse) Reset() {
 	*x = RecoverSandboxResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3262,7 @@ func (x *RecoverSandboxResponse) String() string {
 func (*RecoverSandboxResponse) ProtoMessage() {}
 
 func (x *RecoverSandboxResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3275,7 @@ func (x *RecoverSandboxResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverSandboxResponse.ProtoReflect.Descriptor instead.
 func (*RecoverSandboxResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecoverSandboxResponse) GetSandbox() *Sandbox {
@@ -3181,7 +3296,7 @@ type EvacuateRequest struct {
 
 func (x *EvacuateRequest) Reset() {
 	*x = EvacuateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3193,7 +3308,7 @@ func (x *EvacuateRequest) String() string {
 func (*EvacuateRequest) ProtoMessage() {}
 
 func (x *EvacuateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3206,7 +3321,7 @@ func (x *EvacuateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvacuateRequest.ProtoReflect.Descriptor instead.
 func (*EvacuateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *EvacuateRequest) GetDeadline() *durationpb.Duration {
@@ -3238,7 +3353,7 @@ type EvacuateResponse struct {
 
 func (x *EvacuateResponse) Reset() {
 	*x = EvacuateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3365,7 @@ func (x *EvacuateResponse) String() string {
 func (*EvacuateResponse) ProtoMessage() {}
 
 func (x *EvacuateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3378,7 @@ func (x *EvacuateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvacuateResponse.ProtoReflect.Descriptor instead.
 func (*EvacuateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *EvacuateResponse) GetSandboxIds() []string {
@@ -3307,7 +3422,7 @@ type Remaining struct {
 
 func (x *Remaining) Reset() {
 	*x = Remaining{}
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3319,7 +3434,7 @@ func (x *Remaining) String() string {
 func (*Remaining) ProtoMessage() {}
 
 func (x *Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3332,7 +3447,7 @@ func (x *Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remaining.ProtoReflect.Descriptor instead.
 func (*Remaining) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Remaining) GetKind() string {
@@ -3367,7 +3482,7 @@ type GuardRequest struct {
 
 func (x *GuardRequest) Reset() {
 	*x = GuardRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3494,7 @@ func (x *GuardRequest) String() string {
 func (*GuardRequest) ProtoMessage() {}
 
 func (x *GuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3507,7 @@ func (x *GuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardRequest.ProtoReflect.Descriptor instead.
 func (*GuardRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GuardRequest) GetId() string {
@@ -3424,7 +3539,7 @@ type GuardResponse struct {
 
 func (x *GuardResponse) Reset() {
 	*x = GuardResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3551,7 @@ func (x *GuardResponse) String() string {
 func (*GuardResponse) ProtoMessage() {}
 
 func (x *GuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3449,7 +3564,7 @@ func (x *GuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardResponse.ProtoReflect.Descriptor instead.
 func (*GuardResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 // Checkpoint is the saved state of a sandbox at one point in time.
@@ -3477,7 +3592,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3604,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3617,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -3591,7 +3706,7 @@ type GuestSettings struct {
 
 func (x *GuestSettings) Reset() {
 	*x = GuestSettings{}
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3603,7 +3718,7 @@ func (x *GuestSettings) String() string {
 func (*GuestSettings) ProtoMessage() {}
 
 func (x *GuestSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3616,7 +3731,7 @@ func (x *GuestSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSettings.ProtoReflect.Descriptor instead.
 func (*GuestSettings) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GuestSettings) GetEnv() map[string]string {
@@ -3659,7 +3774,7 @@ type Startup struct {
 
 func (x *Startup) Reset() {
 	*x = Startup{}
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3786,7 @@ func (x *Startup) String() string {
 func (*Startup) ProtoMessage() {}
 
 func (x *Startup) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3799,7 @@ func (x *Startup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Startup.ProtoReflect.Descriptor instead.
 func (*Startup) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Startup) GetCommand() string {
@@ -3725,7 +3840,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3737,7 +3852,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3750,7 +3865,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PauseRequest) GetId() string {
@@ -3798,7 +3913,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3925,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3938,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PauseResponse) GetSandbox() *Sandbox {
@@ -3861,7 +3976,7 @@ type ResumeRequest struct {
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +3988,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +4001,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ResumeRequest) GetId() string {
@@ -3950,7 +4065,7 @@ type ResizeRequest struct {
 
 func (x *ResizeRequest) Reset() {
 	*x = ResizeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4077,7 @@ func (x *ResizeRequest) String() string {
 func (*ResizeRequest) ProtoMessage() {}
 
 func (x *ResizeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4090,7 @@ func (x *ResizeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ResizeRequest) GetId() string {
@@ -4009,7 +4124,7 @@ type ResizeResponse struct {
 
 func (x *ResizeResponse) Reset() {
 	*x = ResizeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4021,7 +4136,7 @@ func (x *ResizeResponse) String() string {
 func (*ResizeResponse) ProtoMessage() {}
 
 func (x *ResizeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4034,7 +4149,7 @@ func (x *ResizeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeResponse.ProtoReflect.Descriptor instead.
 func (*ResizeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ResizeResponse) GetSandbox() *Sandbox {
@@ -4063,7 +4178,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4190,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4203,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -4123,7 +4238,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +4250,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +4263,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -4181,7 +4296,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4308,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4321,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -4228,7 +4343,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4240,7 +4355,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4253,7 +4368,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -4287,7 +4402,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4414,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4427,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -4340,7 +4455,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4352,7 +4467,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4480,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -4390,7 +4505,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4517,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4530,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 type CancelBuildRequest struct {
@@ -4427,7 +4542,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4554,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4567,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -4470,7 +4585,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4597,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4610,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 type PutFileRequest struct {
@@ -4513,7 +4628,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +4640,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +4653,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -4580,7 +4695,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4707,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4720,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -4647,7 +4762,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4774,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +4787,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -4774,7 +4889,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +4901,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +4914,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 // ImageConfig is an image's configuration, except GuestSettings.
@@ -4816,7 +4931,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4828,7 +4943,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4841,7 +4956,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -4884,7 +4999,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5011,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +5024,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -4940,7 +5055,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5067,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5080,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ResolveImageRequest) GetSource() string {
@@ -5005,7 +5120,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5017,7 +5132,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5030,7 +5145,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ResolveImageResponse) GetDigest() string {
@@ -5054,7 +5169,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5066,7 +5181,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +5194,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -5128,7 +5243,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5255,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5268,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -5248,7 +5363,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5260,7 +5375,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5273,7 +5388,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Sandbox) GetId() string {
@@ -5569,7 +5684,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5581,7 +5696,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5594,7 +5709,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -5642,7 +5757,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5654,7 +5769,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5667,7 +5782,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -5734,7 +5849,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5746,7 +5861,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5759,7 +5874,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -5831,7 +5946,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5843,7 +5958,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5856,7 +5971,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -6051,7 +6166,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6178,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6191,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -6102,7 +6217,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6229,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6242,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GetRequest) GetId() string {
@@ -6146,7 +6261,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6273,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +6286,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -6195,7 +6310,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6207,7 +6322,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6220,7 +6335,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6259,7 +6374,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6386,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6399,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 type SetTimeoutRequest struct {
@@ -6302,7 +6417,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6429,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6442,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6367,7 +6482,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6494,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6392,7 +6507,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -6412,7 +6527,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6424,7 +6539,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6437,7 +6552,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -6463,7 +6578,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6475,7 +6590,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6488,7 +6603,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -6509,7 +6624,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6521,7 +6636,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +6649,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -6560,7 +6675,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6687,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6585,7 +6700,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -6606,7 +6721,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6618,7 +6733,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6631,7 +6746,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -6656,7 +6771,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6668,7 +6783,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +6796,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 type EgressLogRequest struct {
@@ -6696,7 +6811,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6708,7 +6823,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6721,7 +6836,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -6766,7 +6881,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6893,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +6906,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -6887,7 +7002,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6899,7 +7014,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6912,7 +7027,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -6933,7 +7048,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6945,7 +7060,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6958,7 +7073,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -6999,7 +7114,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7126,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7139,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -7092,7 +7207,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7104,7 +7219,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7117,7 +7232,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -7138,7 +7253,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7265,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7278,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -7201,7 +7316,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7328,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7226,7 +7341,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7273,7 +7388,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7400,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7413,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7358,7 +7473,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7485,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7498,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -7561,7 +7676,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7573,7 +7688,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7586,7 +7701,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BuildStep) GetType() string {
@@ -7626,7 +7741,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7753,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7766,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -7674,7 +7789,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7686,7 +7801,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7699,7 +7814,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -7764,7 +7879,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7891,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7789,7 +7904,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -7921,7 +8036,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7933,7 +8048,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7946,7 +8061,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -7971,7 +8086,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7983,7 +8098,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7996,7 +8111,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 type ListTemplateImagesRequest struct {
@@ -8007,7 +8122,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8134,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8147,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 type ListTemplateImagesResponse struct {
@@ -8044,7 +8159,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8171,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8184,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -8090,7 +8205,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8102,7 +8217,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8115,7 +8230,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -8140,7 +8255,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8152,7 +8267,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8165,7 +8280,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 type ListUnusedImagesResponse struct {
@@ -8178,7 +8293,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8190,7 +8305,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8203,7 +8318,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8230,7 +8345,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8242,7 +8357,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8255,7 +8370,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -8304,7 +8419,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8316,7 +8431,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8329,7 +8444,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -8359,7 +8474,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8486,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8499,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -8416,7 +8531,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8543,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8556,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
 }
 
 type ListImageCopiesRequest struct {
@@ -8452,7 +8567,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8464,7 +8579,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8477,7 +8592,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 type ListImageCopiesResponse struct {
@@ -8490,7 +8605,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8502,7 +8617,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8515,7 +8630,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -8534,7 +8649,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8546,7 +8661,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8674,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -8577,7 +8692,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8589,7 +8704,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8602,7 +8717,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
 }
 
 type Load struct {
@@ -8629,7 +8744,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8641,7 +8756,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8654,7 +8769,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -8754,7 +8869,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8766,7 +8881,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8779,7 +8894,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -8930,16 +9045,24 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\astorage\x18\x01 \x01(\v2\x11.agent.v1.StorageR\astorage\x12\x12\n" +
 	"\x04mark\x18\x02 \x01(\tR\x04mark\x12\x14\n" +
 	"\x05leave\x18\x03 \x01(\tR\x05leave\x12\x16\n" +
-	"\x06forget\x18\x04 \x01(\bR\x06forget\"q\n" +
+	"\x06forget\x18\x04 \x01(\bR\x06forget\"\x92\x01\n" +
 	"\x14ProbeStorageResponse\x12(\n" +
 	"\x10bytes_per_second\x18\x01 \x01(\x03R\x0ebytesPerSecond\x12/\n" +
-	"\x05flush\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05flush\"\x87\x01\n" +
+	"\x05flush\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05flush\x12\x1f\n" +
+	"\vfile_system\x18\x03 \x01(\tR\n" +
+	"fileSystem\"\xa2\x01\n" +
 	"\vVolumeMount\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\tR\bvolumeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06shared\x18\x05 \x01(\bR\x06shared\"9\n" +
+	"\x06shared\x18\x05 \x01(\bR\x06shared\x12\x19\n" +
+	"\bsub_path\x18\x06 \x01(\tR\asubPath\"Q\n" +
+	"\x12MountVolumeRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
+	"\x05mount\x18\x02 \x01(\v2\x15.agent.v1.VolumeMountR\x05mount\"B\n" +
+	"\x13MountVolumeResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"9\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xe7\x02\n" +
@@ -9568,7 +9691,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xcb\x1b\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\x97\x1c\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x122\n" +
 	"\x03Get\x12\x14.agent.v1.GetRequest\x1a\x15.agent.v1.GetResponse\x125\n" +
@@ -9617,7 +9740,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\fResizeVolume\x12\x1d.agent.v1.ResizeVolumeRequest\x1a\x1e.agent.v1.ResizeVolumeResponse\x12P\n" +
 	"\rReleaseVolume\x12\x1e.agent.v1.ReleaseVolumeRequest\x1a\x1f.agent.v1.ReleaseVolumeResponse\x12J\n" +
 	"\vListVolumes\x12\x1c.agent.v1.ListVolumesRequest\x1a\x1d.agent.v1.ListVolumesResponse\x12P\n" +
-	"\rMeasureVolume\x12\x1e.agent.v1.MeasureVolumeRequest\x1a\x1f.agent.v1.MeasureVolumeResponse\x12M\n" +
+	"\rMeasureVolume\x12\x1e.agent.v1.MeasureVolumeRequest\x1a\x1f.agent.v1.MeasureVolumeResponse\x12J\n" +
+	"\vMountVolume\x12\x1c.agent.v1.MountVolumeRequest\x1a\x1d.agent.v1.MountVolumeResponse\x12M\n" +
 	"\fProbeStorage\x12\x1d.agent.v1.ProbeStorageRequest\x1a\x1e.agent.v1.ProbeStorageResponse\x12J\n" +
 	"\vSetNetworks\x12\x1c.agent.v1.SetNetworksRequest\x1a\x1d.agent.v1.SetNetworksResponse\x12V\n" +
 	"\x0fListConnections\x12 .agent.v1.ListConnectionsRequest\x1a!.agent.v1.ListConnectionsResponseBDZBgithub.com/cloister-dev/cloister/internal/rpc/gen/agent/v1;agentv1b\x06proto3"
@@ -9635,7 +9759,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -9669,128 +9793,130 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*ProbeStorageRequest)(nil),          // 29: agent.v1.ProbeStorageRequest
 	(*ProbeStorageResponse)(nil),         // 30: agent.v1.ProbeStorageResponse
 	(*VolumeMount)(nil),                  // 31: agent.v1.VolumeMount
-	(*Peer)(nil),                         // 32: agent.v1.Peer
-	(*FetchRequest)(nil),                 // 33: agent.v1.FetchRequest
-	(*FetchResponse)(nil),                // 34: agent.v1.FetchResponse
-	(*StoreRequest)(nil),                 // 35: agent.v1.StoreRequest
-	(*StoreResponse)(nil),                // 36: agent.v1.StoreResponse
-	(*Parcel)(nil),                       // 37: agent.v1.Parcel
-	(*DepartRequest)(nil),                // 38: agent.v1.DepartRequest
-	(*DepartResponse)(nil),               // 39: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),               // 40: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),              // 41: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),                // 42: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),               // 43: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),                // 44: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),               // 45: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),                // 46: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),               // 47: agent.v1.ForgetResponse
-	(*RecoverSandboxRequest)(nil),        // 48: agent.v1.RecoverSandboxRequest
-	(*RecoverSandboxResponse)(nil),       // 49: agent.v1.RecoverSandboxResponse
-	(*EvacuateRequest)(nil),              // 50: agent.v1.EvacuateRequest
-	(*EvacuateResponse)(nil),             // 51: agent.v1.EvacuateResponse
-	(*Remaining)(nil),                    // 52: agent.v1.Remaining
-	(*GuardRequest)(nil),                 // 53: agent.v1.GuardRequest
-	(*GuardResponse)(nil),                // 54: agent.v1.GuardResponse
-	(*Checkpoint)(nil),                   // 55: agent.v1.Checkpoint
-	(*GuestSettings)(nil),                // 56: agent.v1.GuestSettings
-	(*Startup)(nil),                      // 57: agent.v1.Startup
-	(*PauseRequest)(nil),                 // 58: agent.v1.PauseRequest
-	(*PauseResponse)(nil),                // 59: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),                // 60: agent.v1.ResumeRequest
-	(*ResizeRequest)(nil),                // 61: agent.v1.ResizeRequest
-	(*ResizeResponse)(nil),               // 62: agent.v1.ResizeResponse
-	(*ResumeResponse)(nil),               // 63: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),              // 64: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),             // 65: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),              // 66: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),             // 67: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),      // 68: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil),     // 69: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),           // 70: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),          // 71: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),               // 72: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),              // 73: agent.v1.PutFileResponse
-	(*PushRequest)(nil),                  // 74: agent.v1.PushRequest
-	(*PushResponse)(nil),                 // 75: agent.v1.PushResponse
-	(*ImageConfig)(nil),                  // 76: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),         // 77: agent.v1.DescribeImageRequest
-	(*ResolveImageRequest)(nil),          // 78: agent.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),         // 79: agent.v1.ResolveImageResponse
-	(*DescribeImageResponse)(nil),        // 80: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 81: agent.v1.Resources
-	(*Sandbox)(nil),                      // 82: agent.v1.Sandbox
-	(*RecoveryPoint)(nil),                // 83: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 84: agent.v1.EgressRules
-	(*Ports)(nil),                        // 85: agent.v1.Ports
-	(*CreateRequest)(nil),                // 86: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 87: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 88: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 89: agent.v1.GetResponse
-	(*KillRequest)(nil),                  // 90: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 91: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 92: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 93: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 94: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 95: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 96: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 97: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 98: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 99: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 100: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 101: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 102: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 103: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 104: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 105: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 106: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 107: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 108: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 109: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 110: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 111: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 112: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 113: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 114: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 115: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 116: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 117: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 118: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 119: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 120: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 121: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 122: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 123: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 124: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 125: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 126: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 127: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 128: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 129: agent.v1.Load
-	(*HostProblem)(nil),                  // 130: agent.v1.HostProblem
-	nil,                                  // 131: agent.v1.Storage.ParametersEntry
-	nil,                                  // 132: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 133: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 134: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 135: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 136: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 137: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 138: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 139: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 140: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 141: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 142: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 143: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 144: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 145: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 146: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 147: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 148: google.protobuf.Duration
+	(*MountVolumeRequest)(nil),           // 32: agent.v1.MountVolumeRequest
+	(*MountVolumeResponse)(nil),          // 33: agent.v1.MountVolumeResponse
+	(*Peer)(nil),                         // 34: agent.v1.Peer
+	(*FetchRequest)(nil),                 // 35: agent.v1.FetchRequest
+	(*FetchResponse)(nil),                // 36: agent.v1.FetchResponse
+	(*StoreRequest)(nil),                 // 37: agent.v1.StoreRequest
+	(*StoreResponse)(nil),                // 38: agent.v1.StoreResponse
+	(*Parcel)(nil),                       // 39: agent.v1.Parcel
+	(*DepartRequest)(nil),                // 40: agent.v1.DepartRequest
+	(*DepartResponse)(nil),               // 41: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),               // 42: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),              // 43: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),                // 44: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),               // 45: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),                // 46: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),               // 47: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),                // 48: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),               // 49: agent.v1.ForgetResponse
+	(*RecoverSandboxRequest)(nil),        // 50: agent.v1.RecoverSandboxRequest
+	(*RecoverSandboxResponse)(nil),       // 51: agent.v1.RecoverSandboxResponse
+	(*EvacuateRequest)(nil),              // 52: agent.v1.EvacuateRequest
+	(*EvacuateResponse)(nil),             // 53: agent.v1.EvacuateResponse
+	(*Remaining)(nil),                    // 54: agent.v1.Remaining
+	(*GuardRequest)(nil),                 // 55: agent.v1.GuardRequest
+	(*GuardResponse)(nil),                // 56: agent.v1.GuardResponse
+	(*Checkpoint)(nil),                   // 57: agent.v1.Checkpoint
+	(*GuestSettings)(nil),                // 58: agent.v1.GuestSettings
+	(*Startup)(nil),                      // 59: agent.v1.Startup
+	(*PauseRequest)(nil),                 // 60: agent.v1.PauseRequest
+	(*PauseResponse)(nil),                // 61: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),                // 62: agent.v1.ResumeRequest
+	(*ResizeRequest)(nil),                // 63: agent.v1.ResizeRequest
+	(*ResizeResponse)(nil),               // 64: agent.v1.ResizeResponse
+	(*ResumeResponse)(nil),               // 65: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),              // 66: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),             // 67: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),              // 68: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),             // 69: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),      // 70: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil),     // 71: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),           // 72: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),          // 73: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),               // 74: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),              // 75: agent.v1.PutFileResponse
+	(*PushRequest)(nil),                  // 76: agent.v1.PushRequest
+	(*PushResponse)(nil),                 // 77: agent.v1.PushResponse
+	(*ImageConfig)(nil),                  // 78: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),         // 79: agent.v1.DescribeImageRequest
+	(*ResolveImageRequest)(nil),          // 80: agent.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),         // 81: agent.v1.ResolveImageResponse
+	(*DescribeImageResponse)(nil),        // 82: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 83: agent.v1.Resources
+	(*Sandbox)(nil),                      // 84: agent.v1.Sandbox
+	(*RecoveryPoint)(nil),                // 85: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 86: agent.v1.EgressRules
+	(*Ports)(nil),                        // 87: agent.v1.Ports
+	(*CreateRequest)(nil),                // 88: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 89: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 90: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 91: agent.v1.GetResponse
+	(*KillRequest)(nil),                  // 92: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 93: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 94: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 95: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 96: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 97: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 98: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 99: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 100: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 101: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 102: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 103: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 104: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 105: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 106: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 107: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 108: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 109: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 110: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 111: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 112: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 113: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 114: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 115: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 116: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 117: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 118: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 119: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 120: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 121: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 122: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 123: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 124: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 125: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 126: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 127: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 128: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 129: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 130: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 131: agent.v1.Load
+	(*HostProblem)(nil),                  // 132: agent.v1.HostProblem
+	nil,                                  // 133: agent.v1.Storage.ParametersEntry
+	nil,                                  // 134: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 135: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 136: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 137: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 138: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 139: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 140: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 141: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 142: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 143: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 144: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 145: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 146: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 147: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 148: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 149: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 150: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	147, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	148, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	149, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	150, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -9799,244 +9925,248 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	131, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	133, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	147, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	149, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	148, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
-	32,  // 18: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	81,  // 19: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	132, // 20: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
-	55,  // 21: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	82,  // 22: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 23: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	82,  // 24: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
-	55,  // 25: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
-	56,  // 26: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	148, // 27: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	148, // 28: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	148, // 29: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
-	37,  // 30: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	129, // 31: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
-	37,  // 32: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
-	32,  // 33: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	134, // 34: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	82,  // 35: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	82,  // 36: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 37: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	82,  // 38: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 39: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	82,  // 40: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 41: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	129, // 42: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	82,  // 43: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	148, // 44: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
-	52,  // 45: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	129, // 46: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
-	1,   // 47: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	81,  // 48: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	147, // 49: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	56,  // 50: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	135, // 51: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
-	57,  // 52: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
-	56,  // 53: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
-	1,   // 54: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	82,  // 55: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 56: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	148, // 57: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	81,  // 58: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
-	82,  // 59: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 60: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
-	82,  // 61: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 62: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	1,   // 63: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	55,  // 64: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	82,  // 65: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 66: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	56,  // 67: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	81,  // 68: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	76,  // 69: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	136, // 70: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	76,  // 71: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	137, // 72: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	81,  // 73: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	2,   // 74: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	81,  // 75: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	138, // 76: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	147, // 77: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	147, // 78: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	147, // 79: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	1,   // 80: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	147, // 81: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	1,   // 82: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	148, // 83: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	148, // 84: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	85,  // 85: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	31,  // 86: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	84,  // 87: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	83,  // 88: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	147, // 89: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	147, // 90: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	147, // 91: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
-	1,   // 92: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	81,  // 93: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	139, // 94: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	140, // 95: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	148, // 96: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	56,  // 97: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	1,   // 98: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	32,  // 99: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	85,  // 100: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	141, // 101: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	31,  // 102: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	84,  // 103: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	82,  // 104: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	129, // 105: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	82,  // 106: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	148, // 107: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	82,  // 108: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	142, // 109: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	82,  // 110: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	84,  // 111: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	82,  // 112: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	147, // 113: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	147, // 114: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	101, // 115: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	147, // 116: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	147, // 117: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	147, // 118: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	104, // 119: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	147, // 120: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	147, // 121: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	143, // 122: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	107, // 123: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	56,  // 124: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	110, // 125: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	81,  // 126: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	76,  // 127: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	144, // 128: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	56,  // 129: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	84,  // 130: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	145, // 131: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	148, // 132: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 133: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	107, // 134: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	56,  // 135: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	55,  // 136: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	81,  // 137: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	76,  // 138: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	118, // 139: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	32,  // 140: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	146, // 141: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	81,  // 142: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	81,  // 143: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	130, // 144: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 145: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	86,  // 146: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	88,  // 147: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	90,  // 148: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	92,  // 149: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	94,  // 150: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	96,  // 151: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	100, // 152: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	98,  // 153: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	103, // 154: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	106, // 155: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	109, // 156: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	112, // 157: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	70,  // 158: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	72,  // 159: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	74,  // 160: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	114, // 161: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	116, // 162: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	119, // 163: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	121, // 164: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	123, // 165: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	125, // 166: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	127, // 167: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	77,  // 168: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	78,  // 169: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
-	58,  // 170: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	60,  // 171: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	64,  // 172: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	66,  // 173: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	61,  // 174: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	68,  // 175: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	33,  // 176: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	35,  // 177: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	38,  // 178: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	40,  // 179: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	42,  // 180: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	44,  // 181: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	46,  // 182: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	53,  // 183: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	48,  // 184: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	50,  // 185: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 186: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 187: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 188: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 189: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 190: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 191: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	29,  // 192: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 193: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 194: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	87,  // 195: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	89,  // 196: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	91,  // 197: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	93,  // 198: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	95,  // 199: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	97,  // 200: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	102, // 201: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	99,  // 202: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	105, // 203: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	108, // 204: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	111, // 205: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	113, // 206: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	71,  // 207: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	73,  // 208: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	75,  // 209: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	115, // 210: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	117, // 211: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	120, // 212: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	122, // 213: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	124, // 214: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	126, // 215: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	128, // 216: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	80,  // 217: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	79,  // 218: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
-	59,  // 219: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	63,  // 220: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	65,  // 221: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	67,  // 222: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	62,  // 223: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	69,  // 224: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	34,  // 225: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	36,  // 226: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	39,  // 227: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	41,  // 228: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	43,  // 229: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	45,  // 230: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	47,  // 231: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	54,  // 232: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	49,  // 233: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	51,  // 234: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 235: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 236: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 237: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 238: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 239: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 240: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	30,  // 241: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 242: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 243: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	195, // [195:244] is the sub-list for method output_type
-	146, // [146:195] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	150, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	31,  // 18: agent.v1.MountVolumeRequest.mount:type_name -> agent.v1.VolumeMount
+	84,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	34,  // 20: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
+	83,  // 21: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	134, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	57,  // 23: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	84,  // 24: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	135, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	84,  // 26: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	57,  // 27: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
+	58,  // 28: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
+	150, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	150, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	150, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	39,  // 32: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
+	131, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	39,  // 34: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
+	34,  // 35: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
+	136, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	84,  // 37: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	84,  // 38: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 39: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	84,  // 40: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 41: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	84,  // 42: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 43: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	131, // 44: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	84,  // 45: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	150, // 46: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	54,  // 47: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
+	131, // 48: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	1,   // 49: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
+	83,  // 50: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	149, // 51: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 52: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	137, // 53: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	59,  // 54: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
+	58,  // 55: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
+	1,   // 56: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
+	84,  // 57: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 58: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	150, // 59: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	83,  // 60: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	84,  // 61: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 62: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	84,  // 63: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 64: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	1,   // 65: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	57,  // 66: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	84,  // 67: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 68: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	58,  // 69: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	83,  // 70: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	78,  // 71: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	138, // 72: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	78,  // 73: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	139, // 74: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	83,  // 75: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 76: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	83,  // 77: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	140, // 78: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	149, // 79: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	149, // 80: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	149, // 81: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 82: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	149, // 83: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 84: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	150, // 85: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	150, // 86: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	87,  // 87: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 88: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	86,  // 89: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	85,  // 90: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	149, // 91: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	149, // 92: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	149, // 93: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 94: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	83,  // 95: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	141, // 96: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	142, // 97: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	150, // 98: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	58,  // 99: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 100: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	34,  // 101: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	87,  // 102: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	143, // 103: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 104: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	86,  // 105: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	84,  // 106: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	131, // 107: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	84,  // 108: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	150, // 109: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	84,  // 110: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	144, // 111: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	84,  // 112: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	86,  // 113: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	84,  // 114: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	149, // 115: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	149, // 116: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	103, // 117: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	149, // 118: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	149, // 119: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	149, // 120: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	106, // 121: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	149, // 122: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	149, // 123: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	145, // 124: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	109, // 125: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 126: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	112, // 127: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	83,  // 128: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	78,  // 129: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	146, // 130: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	58,  // 131: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	86,  // 132: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	147, // 133: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	150, // 134: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 135: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	109, // 136: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 137: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	57,  // 138: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	83,  // 139: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	78,  // 140: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	120, // 141: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	34,  // 142: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	148, // 143: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	83,  // 144: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	83,  // 145: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	132, // 146: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 147: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	88,  // 148: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	90,  // 149: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	92,  // 150: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	94,  // 151: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	96,  // 152: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	98,  // 153: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	102, // 154: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	100, // 155: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	105, // 156: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	108, // 157: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	111, // 158: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	114, // 159: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	72,  // 160: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	74,  // 161: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	76,  // 162: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	116, // 163: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	118, // 164: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	121, // 165: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	123, // 166: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	125, // 167: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	127, // 168: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	129, // 169: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	79,  // 170: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	80,  // 171: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	60,  // 172: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	62,  // 173: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	66,  // 174: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	68,  // 175: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	63,  // 176: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	70,  // 177: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	35,  // 178: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	37,  // 179: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	40,  // 180: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	42,  // 181: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	44,  // 182: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	46,  // 183: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	48,  // 184: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	55,  // 185: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	50,  // 186: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	52,  // 187: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 188: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 189: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 190: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 191: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 192: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 193: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	32,  // 194: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
+	29,  // 195: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 196: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 197: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	89,  // 198: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	91,  // 199: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	93,  // 200: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	95,  // 201: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	97,  // 202: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	99,  // 203: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	104, // 204: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	101, // 205: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	107, // 206: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	110, // 207: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	113, // 208: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	115, // 209: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	73,  // 210: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	75,  // 211: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	77,  // 212: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	117, // 213: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	119, // 214: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	122, // 215: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	124, // 216: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	126, // 217: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	128, // 218: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	130, // 219: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	82,  // 220: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	81,  // 221: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	61,  // 222: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	65,  // 223: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	67,  // 224: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	69,  // 225: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	64,  // 226: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	71,  // 227: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	36,  // 228: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	38,  // 229: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	41,  // 230: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	43,  // 231: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	45,  // 232: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	47,  // 233: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	49,  // 234: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	56,  // 235: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	51,  // 236: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	53,  // 237: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 238: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 239: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 240: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 241: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 242: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 243: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	33,  // 244: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
+	30,  // 245: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 246: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 247: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	198, // [198:248] is the sub-list for method output_type
+	148, // [148:198] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -10044,14 +10174,14 @@ func file_agent_v1_agent_proto_init() {
 	if File_agent_v1_agent_proto != nil {
 		return
 	}
-	file_agent_v1_agent_proto_msgTypes[56].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   143,
+			NumMessages:   145,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -144,6 +144,9 @@ const (
 	// AgentServiceMeasureVolumeProcedure is the fully-qualified name of the AgentService's
 	// MeasureVolume RPC.
 	AgentServiceMeasureVolumeProcedure = "/agent.v1.AgentService/MeasureVolume"
+	// AgentServiceMountVolumeProcedure is the fully-qualified name of the AgentService's MountVolume
+	// RPC.
+	AgentServiceMountVolumeProcedure = "/agent.v1.AgentService/MountVolume"
 	// AgentServiceProbeStorageProcedure is the fully-qualified name of the AgentService's ProbeStorage
 	// RPC.
 	AgentServiceProbeStorageProcedure = "/agent.v1.AgentService/ProbeStorage"
@@ -256,6 +259,8 @@ type AgentServiceClient interface {
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
 	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
+	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
+	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -551,6 +556,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("MeasureVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		mountVolume: connect.NewClient[v1.MountVolumeRequest, v1.MountVolumeResponse](
+			httpClient,
+			baseURL+AgentServiceMountVolumeProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("MountVolume")),
+			connect.WithClientOptions(opts...),
+		),
 		probeStorage: connect.NewClient[v1.ProbeStorageRequest, v1.ProbeStorageResponse](
 			httpClient,
 			baseURL+AgentServiceProbeStorageProcedure,
@@ -620,6 +631,7 @@ type agentServiceClient struct {
 	releaseVolume        *connect.Client[v1.ReleaseVolumeRequest, v1.ReleaseVolumeResponse]
 	listVolumes          *connect.Client[v1.ListVolumesRequest, v1.ListVolumesResponse]
 	measureVolume        *connect.Client[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse]
+	mountVolume          *connect.Client[v1.MountVolumeRequest, v1.MountVolumeResponse]
 	probeStorage         *connect.Client[v1.ProbeStorageRequest, v1.ProbeStorageResponse]
 	setNetworks          *connect.Client[v1.SetNetworksRequest, v1.SetNetworksResponse]
 	listConnections      *connect.Client[v1.ListConnectionsRequest, v1.ListConnectionsResponse]
@@ -1039,6 +1051,15 @@ func (c *agentServiceClient) MeasureVolume(ctx context.Context, req *v1.MeasureV
 	return nil, err
 }
 
+// MountVolume calls agent.v1.AgentService.MountVolume.
+func (c *agentServiceClient) MountVolume(ctx context.Context, req *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error) {
+	response, err := c.mountVolume.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ProbeStorage calls agent.v1.AgentService.ProbeStorage.
 func (c *agentServiceClient) ProbeStorage(ctx context.Context, req *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {
 	response, err := c.probeStorage.CallUnary(ctx, connect.NewRequest(req))
@@ -1167,6 +1188,8 @@ type AgentServiceHandler interface {
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
 	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
+	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
+	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -1458,6 +1481,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("MeasureVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceMountVolumeHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceMountVolumeProcedure,
+		svc.MountVolume,
+		connect.WithSchema(agentServiceMethods.ByName("MountVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServiceProbeStorageHandler := connect.NewUnaryHandlerSimple(
 		AgentServiceProbeStorageProcedure,
 		svc.ProbeStorage,
@@ -1570,6 +1599,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceListVolumesHandler.ServeHTTP(w, r)
 		case AgentServiceMeasureVolumeProcedure:
 			agentServiceMeasureVolumeHandler.ServeHTTP(w, r)
+		case AgentServiceMountVolumeProcedure:
+			agentServiceMountVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceProbeStorageProcedure:
 			agentServiceProbeStorageHandler.ServeHTTP(w, r)
 		case AgentServiceSetNetworksProcedure:
@@ -1767,6 +1798,10 @@ func (UnimplementedAgentServiceHandler) ListVolumes(context.Context, *v1.ListVol
 
 func (UnimplementedAgentServiceHandler) MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.MeasureVolume is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.MountVolume is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {

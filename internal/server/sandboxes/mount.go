@@ -1,0 +1,78 @@
+package sandboxes
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
+)
+
+// Mount mounts a volume in a running sandbox, for the rest of its lifetime. It is idempotent.
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if the sandbox is paused or its node cannot have the volume, ErrUnsupported, ErrUnavailable.
+func (c *Manager) Mount(ctx context.Context, id types.SandboxID, req volumes.MountRequest) (box types.Sandbox, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
+	defer cancel()
+	h, release, err := c.lockRunning(ctx, id, "mount a volume")
+	if err != nil {
+		return box, err
+	}
+	defer release()
+	node, engine := h.Sandbox.NodeID, h.Sandbox.Engine
+	if !engine.MountsVolumes() {
+		return box, errdefs.Unsupportedf("sandbox %s runs on the engine %s, which does not support volumes", id, engine)
+	}
+	if n, _ := c.cluster.Nodes.Record(node); !n.MountsSubPaths { // the same version has added both
+		return box, errdefs.Unsupportedf("node %s runs an earlier version, which cannot mount a volume in a running sandbox: upgrade it", n.Name)
+	}
+	vols, err := c.volumes.ReserveFor(ctx, &h.Sandbox, req)
+	if err != nil {
+		return box, err
+	}
+	defer func() { vols.Release(err) }()
+	if err := checkVolumes(engine, vols); err != nil {
+		return box, err
+	}
+	if err := vols.Attach(ctx, node); err != nil {
+		return box, err
+	}
+	resp, err := h.Agent.MountVolume(ctx, &agentv1.MountVolumeRequest{Id: string(id), Mount: wire.MountsToWire(vols.Mounts)[0]})
+	if err == nil {
+		return c.cluster.IndexResponse(node, resp.GetSandbox())
+	}
+	err = fmt.Errorf("mount in sandbox %s: %w", id, wire.FromNode(node, err))
+	if _, refreshErr := c.cluster.Refresh(ctx, h); refreshErr != nil { // the node records a mount first, and may have reported it
+		err = cluster.MarkedAs(err, errdefs.ErrOutcomeUnknown)
+	}
+	return box, err
+}
+
+// checkVolumes returns ErrUnsupported if the engine cannot mount one of the reserved volumes.
+func checkVolumes(engine types.Engine, vols *volumes.Reservation) error {
+	if vols.WrittenHostDir != "" && !engine.WritesHostDirs() {
+		return errdefs.Unsupportedf("volume %s is a host directory, in which the engine %s cannot prevent setuid files; mount it read-only, or choose the engine %s",
+			vols.WrittenHostDir, engine, types.EngineGVisor)
+	}
+	return checkRemoteVolume(engine, vols.Remote)
+}
+
+// chooseAnother is choose without a node that lacks a host directory, for the reason why.
+func (c *Manager) chooseAnother(ctx context.Context, o *createSpec, node types.NodeID, why error) (scheduler.Decision, error) {
+	if o.request.Except == nil {
+		o.request.Except = map[types.NodeID]bool{}
+	}
+	o.request.Except[node] = true
+	d, err := c.choose(ctx, o)
+	if err != nil || len(d.Candidates) > 0 {
+		return d, err
+	}
+	if len(o.request.Except) < len(c.cluster.Nodes.Schedulable()) { // a node that has it may be full
+		return d, fmt.Errorf("%w; %s", cluster.PlacementError(d), why.Error())
+	}
+	return d, why
+}
