@@ -44,8 +44,9 @@ func TestConsole(t *testing.T) {
 	}
 	harness.InstallPackages(t, here)
 	harness.InstallPackages(t, provider())
+	hostDir := t.TempDir()
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Flags: []string{
-		"--pool-min", "1", "--pool-max", "2", "--node-down-after", "8s",
+		"--pool-min", "1", "--pool-max", "2", "--node-down-after", "8s", "--host-paths", hostDir,
 		"--oidc-issuer", "http://127.0.0.1:" + providerPort, "--oidc-client-id", "cloister", "--oidc-roles", "staff=member@course",
 	}})
 	at := c.Server // benchmarks run over the server's loopback
@@ -57,7 +58,7 @@ func TestConsole(t *testing.T) {
 	runProvider(t, c)
 	env := []string{
 		"CONSOLE_URL=http://127.0.0.1:3000/console/", "CONSOLE_CONTROL=http://" + controlAddr, "CONSOLE_LINK=" + invite(t, c, "ada"),
-		"CONSOLE_OTHER_LINK=" + invite(t, c, "bob"), "CONSOLE_CHROMIUM=" + program, "CONSOLE_STATE=" + t.TempDir(),
+		"CONSOLE_OTHER_LINK=" + invite(t, c, "bob"), "CONSOLE_CHROMIUM=" + program, "CONSOLE_STATE=" + t.TempDir(), "CONSOLE_HOST_DIR=" + hostDir,
 	}
 	if keep := os.Getenv("CONSOLE_KEEP"); keep != "" { //nolint:forbidigo // a switch of this test
 		waitForRemoval(t, c, keep, env)

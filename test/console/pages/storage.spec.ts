@@ -1,6 +1,6 @@
 import { truncateSync, writeFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
-import { ada, clickRowAction, row } from './people.ts'
+import { ada, clickRowAction, more, row } from './people.ts'
 
 test.use({ storageState: ada })
 
@@ -29,6 +29,30 @@ test('creates, tests and deletes a storage class', async ({ page }) => {
   await clickRowAction(page, 'scratch', 'Delete scratch')
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await expect(row(page, 'scratch')).toHaveCount(0)
+})
+
+test('adds a host directory, and mounts it in a running sandbox', async ({ page }) => {
+  const dir = process.env.CONSOLE_HOST_DIR ?? ''
+  const dialog = page.getByRole('dialog')
+  await page.goto('sandboxes?new=sandbox')
+  await dialog.getByRole('button', { name: /^Create/ }).click()
+  await page.waitForURL(/sandboxes\/\w{20}/)
+  const id = page.url().match(/sandboxes\/(\w+)/)?.[1] ?? ''
+  await page.goto('volumes')
+  await page.getByRole('button', { name: 'Add host directory' }).click()
+  await dialog.getByLabel('Name').fill('offered')
+  await dialog.getByRole('textbox', { name: 'Directory' }).fill(dir)
+  await dialog.getByRole('button', { name: 'Create volume' }).click()
+  await clickRowAction(page, dir, 'Mount offered')
+  await dialog.getByLabel('Sandbox ID').fill(id)
+  await dialog.getByLabel('Subpath').fill('part')
+  await expect(dialog.getByText(`cloister sandbox mount ${id} offered/part:/data`)).toBeVisible()
+  await dialog.getByRole('button', { name: 'Mount', exact: true }).click()
+  await row(page, dir).getByRole('link', { name: id }).click()
+  await expect(page.getByText('offered/part → /data')).toBeVisible()
+  await more(page, 'Kill')
+  await dialog.getByRole('button', { name: 'Kill' }).click()
+  await expect(page.getByRole('heading', { name: 'Sandboxes', level: 1 })).toBeVisible()
 })
 
 test('an image upload shows progress and resumes after it is cancelled', async ({ page, context }) => {

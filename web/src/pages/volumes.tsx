@@ -1,5 +1,5 @@
 import { Button } from '@mantine/core'
-import { IconArrowsDiagonal, IconCopy, IconTrash, IconTruck } from '@tabler/icons-react'
+import { IconArrowsDiagonal, IconCopy, IconPlug, IconTrash, IconTruck } from '@tabler/icons-react'
 import { useQuery } from '@tanstack/react-query'
 import { Link, useNavigate } from '@tanstack/react-router'
 import { useState } from 'react'
@@ -18,7 +18,7 @@ import type { Column } from '../parts/table'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { Classes } from './volume/classes'
-import { CopyForm, MoveForm, ResizeForm } from './volume/forms'
+import { CopyForm, HostForm, MountForm, MoveForm, ResizeForm } from './volume/forms'
 import { VolumeTabs } from './volume/tabs'
 
 type Volume = Schema<'Volume'>
@@ -26,7 +26,7 @@ type Volume = Schema<'Volume'>
 const remove = (volume: Volume) =>
   confirmAction({
     title: t.volumes.removeTitle(volume.name),
-    text: t.volumes.removeText,
+    text: volume.host_path ? t.volumes.removeHostText(volume.host_path) : t.volumes.removeText,
     verb: t.volumes.remove,
     done: t.volumes.removed(volume.name),
     command: shell`cloister volume rm ${volume.name}`,
@@ -50,7 +50,7 @@ function Users({ of: volume }: { of: Volume }) {
 
 function All() {
   const can = usePermissions()
-  const [doing, setDoing] = useState<{ what: 'resize' | 'copy' | 'move'; to: Volume }>()
+  const [doing, setDoing] = useState<{ what: 'resize' | 'copy' | 'move' | 'mount'; to: Volume }>()
   const done = () => setDoing(undefined)
   const search = usePageSearch()
   const navigate = useNavigate()
@@ -59,7 +59,7 @@ function All() {
   const open = (what: string | undefined) => void navigate({ to: '.', search: (old: object) => ({ ...old, new: what }) } as never)
   const columns: Column<Volume>[] = [
     { name: t.volumes.name, cell: item => item.name, order: item => item.name },
-    { name: t.volumes.class, width: '14%', cell: item => item.class, order: item => item.class },
+    { name: t.volumes.class, width: '14%', cell: item => item.host_path ?? item.class, order: item => item.class },
     { name: t.volumes.node, width: '14%', phone: 'hide', cell: item => (item.node_id ? node(item.node_id) : '–') },
     { name: t.volumes.mounted, width: '26%', cell: item => <Users of={item} /> },
     {
@@ -84,20 +84,33 @@ function All() {
       from={useQuery(volumes)}
       columns={columns}
       id={item => item.id}
-      texts={item => [item.name, item.id, item.class, ...(item.mounted_by ?? [])]}
+      texts={item => [item.name, item.id, item.host_path ?? item.class, ...(item.mounted_by ?? [])]}
       filters={<VolumeTabs chosen="" />}
-      actions={can.use && <Button onClick={() => open('volume')}>{t.volumes.create}</Button>}
+      actions={
+        can.use && (
+          <>
+            {can.adminCluster && (
+              <Button variant="default" onClick={() => open('host')}>
+                {t.volumes.offer}
+              </Button>
+            )}
+            <Button onClick={() => open('volume')}>{t.volumes.create}</Button>
+          </>
+        )
+      }
       rowActions={
         can.use
           ? item =>
               [
-                { name: t.volumes.copy, icon: IconCopy, run: () => setDoing({ what: 'copy', to: item }) },
+                { name: t.volumes.mount, icon: IconPlug, run: () => setDoing({ what: 'mount', to: item }) },
+                !item.host_path && { name: t.volumes.copy, icon: IconCopy, run: () => setDoing({ what: 'copy', to: item }) },
                 item.size_bytes && {
                   name: t.volumes.resize,
                   icon: IconArrowsDiagonal,
                   run: () => setDoing({ what: 'resize', to: item }),
                 },
                 can.operateCluster &&
+                  !item.host_path &&
                   item.node_id && { name: t.volumes.move, icon: IconTruck, run: () => setDoing({ what: 'move', to: item }) },
                 { name: t.volumes.remove, icon: IconTrash, run: () => remove(item) },
               ].map(
@@ -129,7 +142,9 @@ function All() {
       {doing?.what === 'resize' && <ResizeForm volume={doing.to} close={done} />}
       {doing?.what === 'copy' && <CopyForm volume={doing.to} close={done} />}
       {doing?.what === 'move' && <MoveForm volume={doing.to} close={done} />}
-      {search.new && (
+      {doing?.what === 'mount' && <MountForm volume={doing.to} close={done} />}
+      {search.new === 'host' && <HostForm close={() => open(undefined)} />}
+      {search.new && search.new !== 'host' && (
         <Form
           title={t.volumes.create}
           verb={t.volumes.create}

@@ -84,7 +84,9 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
             [
               text.volumes,
               sandbox.volumes?.length
-                ? sandbox.volumes.map(each => <div key={each.path}>{`${each.volume} → ${each.path}`}</div>)
+                ? sandbox.volumes.map(each => (
+                    <div key={each.path}>{`${each.volume}${each.sub_path ? `/${each.sub_path}` : ''} → ${each.path}`}</div>
+                  ))
                 : undefined,
             ],
             [text.internetAccess, sandbox.allow_internet ? text.internetYes : text.internetNo],

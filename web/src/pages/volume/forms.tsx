@@ -92,3 +92,89 @@ export function MoveForm({ volume, close }: Props) {
     />
   )
 }
+
+/** Offers an existing directory of the hosts as a volume. */
+export function HostForm({ close }: Pick<Props, 'close'>) {
+  const all = useQuery(nodes).data ?? []
+  return (
+    <Form
+      title={t.volumes.offer}
+      text={t.volumes.offerText}
+      verb={t.volumes.create}
+      fields={[
+        { name: 'name', label: t.volumes.name, required: true },
+        { name: 'path', label: t.volumes.hostPath, hint: t.volumes.hostPathHint, required: true },
+        {
+          name: 'node',
+          label: t.volumes.node,
+          kind: 'choice',
+          choices: [['', t.volumes.everyNode], ...all.map(each => [each.name, each.name] as [string, string])],
+        },
+        { name: 'owner', label: t.volumes.owner, hint: t.volumes.ownerHint },
+        { name: 'readOnly', label: t.volumes.readOnly, kind: 'check' },
+      ]}
+      command={values =>
+        shell`cloister volume create ${values.name || 'NAME'}` +
+        ` --host-path ${quote(values.path || 'DIR')}` +
+        (values.node ? ` --node ${quote(values.node)}` : '') +
+        (values.owner ? ` --owner ${quote(values.owner)}` : '') +
+        (values.readOnly ? ' --read-only' : '')
+      }
+      run={values =>
+        unwrap(
+          api.POST('/v1/volumes', {
+            body: {
+              name: values.name?.trim() ?? '',
+              host_path: values.path,
+              node: values.node || undefined,
+              owner: values.owner?.trim() || undefined,
+              read_only: values.readOnly === 'yes' || undefined,
+            },
+          }),
+        )
+      }
+      done={created => t.volumes.created(created.name)}
+      kinds={kinds}
+      close={close}
+    />
+  )
+}
+
+/** Mounts a volume in a running sandbox. */
+export function MountForm({ volume, close }: Props) {
+  const mountOf = (values: Record<string, string | undefined>) => ({
+    volume: volume.name,
+    path: values.path?.trim() ?? '',
+    sub_path: values.subPath?.trim() || undefined,
+    read_only: values.readOnly === 'yes' || undefined,
+  })
+  return (
+    <Form
+      title={`${t.volumes.mount}: ${volume.name}`}
+      text={t.volumes.mountText}
+      verb={t.volumes.mount}
+      fields={[
+        { name: 'sandbox', label: t.volumes.sandbox, required: true },
+        { name: 'path', label: t.sandboxes.volumePath, value: '/data', required: true },
+        { name: 'subPath', label: t.volumes.subPath, hint: t.volumes.subPathHint },
+        { name: 'readOnly', label: t.volumes.readOnly, kind: 'check', value: volume.read_only || volume.snapshot ? 'yes' : '' },
+      ]}
+      command={values => shell`cloister sandbox mount ${values.sandbox || 'ID'} ${mountArgument(mountOf(values))}`}
+      run={values =>
+        unwrap(
+          api.POST('/v1/sandboxes/{id}/mounts', {
+            params: { path: { id: values.sandbox?.trim() ?? '' } },
+            body: mountOf(values),
+            ...forProject(volume),
+          }),
+        )
+      }
+      done={t.volumes.mountDone(volume.name)}
+      kinds={[...kinds, 'sandboxes']}
+      close={close}
+    />
+  )
+}
+
+const mountArgument = (mount: Schema<'VolumeMount'>) =>
+  `${mount.volume}${mount.sub_path ? `/${mount.sub_path}` : ''}:${mount.path}${mount.read_only ? ':ro' : ''}`
