@@ -31,6 +31,8 @@ type fixture struct {
 	key        string
 	remotePeer *subject
 	names      int
+	// hostRoot is the setting host-paths of all nodes.
+	hostRoot string
 	// template, if set, replaces base and starts the probe.
 	template string
 }
@@ -38,9 +40,10 @@ type fixture struct {
 func newFixture(t *testing.T, more ...string) *fixture {
 	t.Helper()
 	secure, caFile := newHTTPSServer(t)
-	flags := []string{"--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr, "--egress-ca-file", caFile}
+	hostRoot := t.TempDir()
+	flags := []string{"--host-paths", hostRoot, "--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr, "--egress-ca-file", caFile}
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: append(flags, more...)})
-	f := &fixture{cluster: c, internet: newInternet(t, c, secure), api: c.Client().WithProject(project), http: c.Server.HTTP()}
+	f := &fixture{cluster: c, hostRoot: hostRoot, internet: newInternet(t, c, secure), api: c.Client().WithProject(project), http: c.Server.HTTP()}
 	t.Cleanup(f.http.CloseIdleConnections)
 	_, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
 	must(t, err)

@@ -15,7 +15,7 @@ import (
 
 func operations() []operation {
 	refuseVolumes := func(message string) map[string]string {
-		return map[string]string{exclusiveVolume: message, sharedLock: message}
+		return map[string]string{exclusiveVolume: message, sharedLock: message, hostDir: message, lateMount: message}
 	}
 	return []operation{
 		{name: "pause and resume", effect: restored, run: pauseAndResume},
