@@ -88,7 +88,7 @@ func syscallFilter() (*specs.LinuxSeccomp, error) {
 // namespaceLimits returns the hook that sets the limits of the guest's user namespace, which only a process inside it can do.
 func namespaceLimits() specs.Hook {
 	return specs.Hook{Path: "/bin/sh", Args: []string{"sh", "-ec", fmt.Sprintf(
-		"cd /proc/sys/user; echo 0 >max_user_namespaces; echo %d >max_inotify_instances; echo %d >max_inotify_watches",
+		"cd "+stageProc+"/sys/user; echo 0 >max_user_namespaces; echo %d >max_inotify_instances; echo %d >max_inotify_watches",
 		guestInotifyInstances, guestInotifyWatches)}}
 }
 
