@@ -14,7 +14,10 @@ import (
 	"testing"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
 	"github.com/cloister-dev/cloister/test/harness"
+	"github.com/cloister-dev/cloister/test/registry"
 )
 
 // TestSandboxTutorial runs the shell and JavaScript blocks of the README and of the first tutorial.
@@ -24,6 +27,17 @@ func TestSandboxTutorial(t *testing.T) {
 	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "e2e"))
 	runPage(t, d, "README.md", 4*time.Minute, "make up", "make test")
 	runPage(t, d, "docs/tutorial/first-sandbox.md", 8*time.Minute, "make up", "sudo install ", "python3 -m venv ", "npm install ")
+}
+
+// TestWorkspaceTutorial runs the workspace tutorial with a local registry in place of Docker Hub.
+func TestWorkspaceTutorial(t *testing.T) {
+	t.Parallel()
+	const page = "docs/tutorial/first-workspace.md"
+	projects, hub := t.TempDir(), registry.New(t, "")
+	image := hub.Push("debian:13", registry.Image(t, v1.Config{}, harness.TinyTree(t, "sed")))
+	d := harness.Start(t, "--host-paths", projects, "--outbound-hosts", hub.Addr)
+	lab := step{script: fmt.Sprintf("export PROJECTS=%q IMAGE=%q\nssh() { command ssh -F ~/.ssh/config \"$@\"; }\n", projects, image)} // ssh ignores HOME
+	runSteps(t, d, page, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister down "})
 }
 
 // TestVMTutorial runs the shell blocks of the VM tutorial. It builds a Debian image and boots it three times.
@@ -112,7 +126,11 @@ func joinSteps(t *testing.T, steps []step, setup []string) string {
 // install software or start a daemon; the harness has done their work.
 func runPage(t *testing.T, d *harness.Daemon, page string, timeout time.Duration, setup ...string) {
 	t.Helper()
-	steps := readSteps(t, page)
+	runSteps(t, d, page, readSteps(t, page), timeout, setup)
+}
+
+func runSteps(t *testing.T, d *harness.Daemon, page string, steps []step, timeout time.Duration, setup []string) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euxo", "pipefail", "-c", joinSteps(t, steps, setup))
