@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/ed25519"
+	"crypto/rand"
 	"fmt"
 	"net"
 	"sync"
@@ -30,7 +31,9 @@ func serve(ctx context.Context, c net.Conn, reserved []string) error {
 	if err != nil {
 		return err
 	}
-	established, channels, requests, err := ssh.NewServerConn(bufferedConn{c, bufio.NewReaderSize(c, 256<<10)}, cfg)
+	batched := newBatchedConn(c) // the SSH library closes it
+	go batched.send()
+	established, channels, requests, err := ssh.NewServerConn(batched, cfg)
 	if err != nil {
 		return fmt.Errorf("SSH handshake: %w", err)
 	}
@@ -65,15 +68,7 @@ func newConfig() (*ssh.ServerConfig, error) {
 	}
 	cfg := &ssh.ServerConfig{NoClientAuth: true, ServerVersion: version}
 	cfg.Ciphers = []string{ssh.CipherAES128GCM, ssh.CipherAES256GCM} // clients prefer ChaCha20 and CTR, which are much slower in Go
+	cfg.Rand = &batchedRandom{r: bufio.NewReader(rand.Reader)}
 	cfg.AddHostKey(signer)
 	return cfg, nil
 }
-
-// bufferedConn reads many packets with one system call.
-type bufferedConn struct {
-	net.Conn
-
-	r *bufio.Reader
-}
-
-func (c bufferedConn) Read(p []byte) (int, error) { return c.r.Read(p) }

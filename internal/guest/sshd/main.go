@@ -4,7 +4,7 @@
 // connection that starts with that secret. It has no privileges, and the guest agent must not import it: its package initializers would
 // slow down every sandbox start.
 //
-// There are no locks. One goroutine owns the listeners of a connection, and one owns each session.
+// Locks guard only the buffers in batch.go. One goroutine owns the listeners of a connection, and one owns each session.
 package sshd
 
 import (

@@ -6,8 +6,10 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"strings"
 	"testing"
 
+	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 )
@@ -105,6 +107,35 @@ func FuzzApplyModes(f *testing.F) {
 		applyModes(&got, append([]byte{ssh.ECHO, 0, 0, 0, 0, ssh.VERASE, 0, 0, 0, disabledCharacter, 0, 0, 0, 0, 0}, modes...))
 		if got.Lflag&unix.ECHO != 0 || got.Cc[unix.VERASE] != 0 {
 			t.Errorf("modes after the end were applied: %+v", got)
+		}
+	})
+}
+
+func TestSFTPClientThatRequestsNoLimits(t *testing.T) {
+	c, err := sftp.NewClient(logIn(t, startServer(t)("right")))
+	must(t, err)
+	if _, ok := c.HasExtension(limitsExtension); !ok {
+		t.Error("the limits are not announced")
+	}
+	_, err = c.Stat(t.TempDir())
+	must(t, err)
+}
+
+// FuzzSFTPStream checks that the library receives everything but a request that got a response.
+func FuzzSFTPStream(f *testing.F) {
+	const hello, limits = "\x00\x00\x00\x05\x01\x00\x00\x00\x03", "\x00\x00\x00\x1b\xc8\x00\x00\x00\x01\x00\x00\x00\x12" + limitsExtension
+	for _, input := range []string{"", hello + limits + "rest", hello + hello + limits, hello + limits[:9], hello + "\x00\x00\x00\x00", "\xff\xff\xff\xff"} {
+		f.Add(input)
+	}
+	f.Fuzz(func(t *testing.T, input string) {
+		var response strings.Builder
+		got, err := io.ReadAll(newSFTPStream(strings.NewReader(input), &response))
+		must(t, err)
+		if rest, ok := strings.CutPrefix(input, hello+limits); ok && string(got) != hello+rest {
+			t.Errorf("the library got the request: %q", got)
+		}
+		if response.Len() == 0 && string(got) != input || response.Len() > 0 && len(got) != len(input)-len(limits) {
+			t.Errorf("%q became %q, with the response %q", input, got, &response)
 		}
 	})
 }
