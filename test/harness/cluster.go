@@ -27,6 +27,8 @@ type Shape struct {
 	Flags []string
 	// Programs are added to /bin of the default template. See Tree.
 	Programs []string
+	// Tree, if set, is the root file system of the default template instead.
+	Tree string
 	// Disk is the size of each host's data disk, such as 2G. If it is empty, hosts use the test host's disk.
 	Disk string
 	// XFS formats those disks as XFS instead of ext4.
@@ -50,7 +52,10 @@ type Cluster struct {
 // NewCluster starts a cluster whose default template is a TinyTree. It returns when all nodes are ready and a sandbox has started.
 func NewCluster(tb testing.TB, s Shape) *Cluster {
 	tb.Helper()
-	tree := Tree(tb, s.Programs...)
+	tree := s.Tree
+	if tree == "" {
+		tree = Tree(tb, s.Programs...)
+	}
 	c := &Cluster{Lab: NewLab(tb), tb: tb, flags: append([]string{"--base-sources", "dir:" + tree}, s.Flags...)}
 	c.Lab.disk, c.Lab.xfs, c.Lab.program = s.Disk, s.XFS, s.Program
 	c.Server = c.Lab.Machine("server")

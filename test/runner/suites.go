@@ -147,6 +147,11 @@ func sandboxParts() []part {
 			tier: tierIntegration, paths: []string{"test/hosts/..."}, timeout: hostTimeout,
 			first: []string{"TestStorm", "TestMatrix"}, alone: []string{"TestCrowdWakes"},
 		},
+		{
+			tier: tierSlow, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnAReleasedNode"}, weight: oneCPU, timeout: 25 * time.Minute,
+			inputs: []string{"go.mod", "go.sum", "internal/guest", "internal/server/guestio", "test/hosts/ssh"},
+		},
+		{tier: tierFull, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnQEMU"}, weight: twoCPUs, timeout: 25 * time.Minute},
 		{tier: tierFull, paths: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: twoCPUs, timeout: time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "internal/engine/gvisor", "internal/image"}, tag: "hosts", timeout: 20 * time.Minute,
