@@ -47,7 +47,7 @@ func (c *SandboxConn) Read(p []byte) (n int, err error) {
 			c.message, c.readErr = c.nextMessage()
 			continue
 		}
-		if n, err = c.message.Read(p); err == io.EOF { //nolint:errorlint // a wrapped EOF is a truncated message
+		if n, err = c.message.Read(p); err == io.EOF { // a wrapped EOF is a truncated message
 			c.message = nil
 		} else if err != nil {
 			c.readErr = connectionLost(err)
