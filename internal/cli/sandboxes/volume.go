@@ -93,7 +93,7 @@ func (vc volumeCommands) volumeList() *cobra.Command {
 			return vc.Print(all, func(w io.Writer) {
 				nodes := command.NodesOf(c.Context(), cn)
 				command.ProjectRows(w, []string{"NAME", "CLASS", "SIZE", "SHARED", "NODE", "MOUNTED BY", "CREATED", "LAST COPY"}, all, func(v client.Volume) string { return v.Project }, func(v client.Volume) []string {
-					return []string{v.Name, v.Class, command.SizeOrDash(v.SizeBytes), strconv.FormatBool(v.Shared), nodes.Of(v.NodeID), command.OrDash(strings.Join(v.MountedBy, ",")), command.Ago(v.CreatedAt), lastCopy(&v)}
+					return []string{v.Name, v.Class, command.SizeOrDash(v.SizeBytes), strconv.FormatBool(v.Shared), command.OrDash(nodes.Of(v.NodeID)), command.OrDash(strings.Join(v.MountedBy, ",")), command.Ago(v.CreatedAt), lastCopy(&v)}
 				})
 			})
 		},
@@ -128,7 +128,7 @@ func (vc volumeCommands) volumeShow() *cobra.Command {
 				command.Row(w, "size", command.SizeOrDash(v.SizeBytes))
 				command.Row(w, "snapshot", strconv.FormatBool(v.Snapshot))
 				command.Row(w, "shared", strconv.FormatBool(v.Shared))
-				command.Row(w, "node", command.NodesOf(c.Context(), cn).WithID(v.NodeID))
+				command.Row(w, "node", command.OrDash(command.NodesOf(c.Context(), cn).WithID(v.NodeID)))
 				command.Row(w, "mounted by", command.OrDash(strings.Join(v.MountedBy, ", ")))
 				command.Row(w, "last copy", lastCopy(&v))
 				command.Row(w, "created", v.CreatedAt.Local().Format(time.DateTime)+" ("+command.Ago(v.CreatedAt)+")")
