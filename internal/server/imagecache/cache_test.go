@@ -124,6 +124,16 @@ func TestFailedPullIsReportedAndCollected(t *testing.T) {
 	})
 }
 
+func TestDeleteEndsAPull(t *testing.T) {
+	inLab(t, nil, func(l lab) {
+		failed := make(chan error, 1)
+		go func() { _, err := l.create(l.t.Context(), python); failed <- err }()
+		synctest.Wait()
+		l.want(l.Templates.DeleteTemplate(l.t.Context(), python), nil)
+		l.want(<-failed, errdefs.ErrConflict)
+	})
+}
+
 func TestTagIsFollowedInTheBackground(t *testing.T) {
 	inLab(t, nil, func(l lab) {
 		l.pull(python, "a")
@@ -210,7 +220,7 @@ func TestPasswordReachesOnlyItsRegistry(t *testing.T) {
 		l.want(err, nil)
 		_, err = l.Secrets.Value("", "hub", "docker.io")
 		l.want(err, errdefs.ErrDenied)
-		for sources, want := range map[string]string{"python": "new", "docker.io.example.org/app": "", "python example.org/app": "", "DOCKER.IO:1/app": ""} {
+		for sources, want := range map[string]string{"python": "new", "docker.io.example.org/app": "", "python example.org/app": "", "DOCKER.IO:1/app": "", "DOCKER://app": ""} {
 			_, _, err := l.Templates.BuildTemplate(ctx, templates.BuildSpec{Name: "app", Recipe: servertest.RecipeFrom(strings.Fields(sources)...)})
 			l.want(err, nil)
 			l.finish("a", "")

@@ -273,7 +273,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 		return task{}, err
 	}
 	substitutable := r.fromDefaultBase() && !IsImage(&t)
-	r = c.withLogin(t.Project, r)
+	r = c.withLogin(&t, r)
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
 	engine := t.Engine
 	if next.message.Shared = belongsToCluster(&t); !next.message.GetShared() { // no default applies to a template of all projects

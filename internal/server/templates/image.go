@@ -3,6 +3,7 @@ package templates
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -15,12 +16,15 @@ import (
 func IsImage(t *types.Template) bool { return len(t.Names) == 1 && imagename.Has(t.Names[0]) }
 
 // withLogin adds the project's stored credentials to a recipe that has none. A node sends them to every source, so there must be only one.
-func (c *Manager) withLogin(p types.Project, r Recipe) Recipe {
-	if len(r.Sources) != 1 || r.RegistryUsername+r.RegistryPassword != "" {
+func (c *Manager) withLogin(t *types.Template, r Recipe) Recipe {
+	if len(r.Sources) != 1 || r.RegistryUsername+r.RegistryPassword != "" || belongsToCluster(t) {
+		return r
+	}
+	if imagename.Has(strings.TrimPrefix(r.Sources[0], imagename.Prefix)) { // a node reads any other spelling of the prefix as a host
 		return r
 	}
 	if image, err := imagename.Parse(r.Sources[0]); err == nil {
-		r.RegistryUsername, r.RegistryPassword = c.RegistryLogin(p, image.Registry)
+		r.RegistryUsername, r.RegistryPassword = c.RegistryLogin(t.Project, image.Registry)
 	}
 	return r
 }

@@ -23,7 +23,7 @@ func (c *Manager) DeleteTemplate(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if strings.Contains(ref, ":") {
+	if strings.Contains(ref, ":") && !IsImage(&t) {
 		err = c.deleteTagged(ctx, t, name)
 		if !errors.Is(err, errLastTag) {
 			return err
