@@ -8,18 +8,16 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
-	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // templateHandler serves templates.
 type templateHandler struct {
 	templates *templates.Manager
-	images    *imagecache.Cache
 }
 
 func templateRoutes(s *server.Server) []httpio.Route {
-	h := &templateHandler{templates: s.Templates, images: s.Images}
+	h := &templateHandler{templates: s.Templates}
 	templateParam := httpio.PathParam("id", "Template name or ID.")
 	return httpio.Group("Templates", []httpio.Route{
 		{
@@ -38,12 +36,6 @@ func templateRoutes(s *server.Server) []httpio.Route {
 			ID: "planTemplate", Summary: "Translate a Dockerfile into build steps and the archives to upload.",
 			Description: "Nothing is built.",
 			Request:     httpio.JSONBody[client.PlanTemplateRequest](), Responses: httpio.OK[client.TemplatePlan](), Errors: []int{400},
-		},
-		{
-			Method: "POST", Path: "/v1/templates/pull", Handle: h.pull, Permission: rbac.UseProject,
-			ID: "pullImage", Summary: "Pull an image name, unless the cached image matches its registry.",
-			Description: "Poll GET /v1/builds/{id} with the returned build_id. Concurrent pulls and creates share one build.",
-			Request:     httpio.JSONBody[client.PullImageRequest](), Responses: httpio.Accepted[client.StartedBuild](), Errors: []int{400, 404, 503},
 		},
 		{
 			Method: "GET", Path: "/v1/templates/{id}", Handle: h.get, Permission: rbac.ViewProject,
@@ -125,20 +117,6 @@ func (h *templateHandler) build(w http.ResponseWriter, r *http.Request) error {
 	}
 	httpio.SetCreated(r, string(t.ID), b.ID)
 	return httpio.JSON(w, http.StatusAccepted, client.StartedBuild{TemplateID: string(t.ID), BuildID: b.ID})
-}
-
-func (h *templateHandler) pull(w http.ResponseWriter, r *http.Request) error {
-	var body client.PullImageRequest
-	if err := httpio.Read(w, r, &body); err != nil {
-		return err
-	}
-	httpio.SetRequestedName(r, body.Image)
-	p, err := h.images.Pull(r.Context(), body.Image, httpio.CallerOf(r).Role)
-	if err != nil {
-		return err
-	}
-	httpio.SetCreated(r, string(p.Template), p.Build)
-	return httpio.JSON(w, http.StatusAccepted, client.StartedBuild{TemplateID: string(p.Template), BuildID: p.Build})
 }
 
 func (h *templateHandler) delete(w http.ResponseWriter, r *http.Request) error {
