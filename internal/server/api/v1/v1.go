@@ -27,7 +27,7 @@ type Audit struct {
 func Routes(s *server.Server, a Audit) []httpio.Route {
 	return slices.Concat(
 		statusRoutes(s), sandboxRoutes(s), guestRoutes(s), sandboxAccessRoutes(s), snapshotRoutes(s),
-		templateRoutes(s), builtinRoutes(s), buildRoutes(s), volumeRoutes(s), storageClassRoutes(s), networkRoutes(s), secretRoutes(s),
+		templateRoutes(s), pullRoutes(s), builtinRoutes(s), buildRoutes(s), volumeRoutes(s), storageClassRoutes(s), networkRoutes(s), secretRoutes(s),
 		vmRoutes(s), vmAccessRoutes(s), vmGuestRoutes(s), orphanRoutes(s), imageRoutes(s), workshopRoutes(s),
 		eventRoutes(s), webhookRoutes(s),
 		projectRoutes(s), keyRoutes(s), userRoutes(s), sessionRoutes(s), accountRoutes(s), auditRoutes(a),
