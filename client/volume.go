@@ -77,7 +77,7 @@ type CreateVolumeRequest struct {
 	// Node is the name or ID of the only node that has the directory. Without it, all nodes that have the directory must have the same files.
 	Node     string `json:"node,omitempty"`
 	ReadOnly bool   `json:"read_only,omitempty"`
-	// Owner is the UID:GID that the files have in sandboxes. The default is 1000:1000.
+	// Owner is the UID:GID that the files have in sandboxes. The default is the user of each sandbox.
 	Owner string `json:"owner,omitempty"`
 }
 

@@ -39,6 +39,7 @@ func TestHostDirectories(t *testing.T) {
 	c.Wait("the node", func(ctx context.Context) bool { return nodeState(ctx, c.Cluster, home) == "ready" })
 	t.Run("owners and privileges", c.ownersAndPrivileges)
 	t.Run("open file in a subpath", c.openFileInSubPath)
+	t.Run("another user", c.anotherUser)
 	t.Run("nested mount", c.nestedMount)
 	for _, engine := range []string{"gvisor", "container"} {
 		t.Run("read-only in "+engine, func(t *testing.T) { c.readOnly(t, engine) })
@@ -96,6 +97,17 @@ func (c *hostDirs) openFileInSubPath(t *testing.T) {
 	c.fails(t, "was replaced", "sandbox", "resume", box)
 	c.run(t, "sandbox", "resume", "--cold", box)
 	c.want(t, box, "echo /out/* /more/*", "/out/file /more/*")
+	c.run(t, "sandbox", "kill", box)
+}
+
+// anotherUser uses an image in which UID 1000 is taken, as in those of Node.js and Ubuntu.
+func (c *hostDirs) anotherUser(t *testing.T) {
+	tree := harness.TinyTree(t)
+	c.onHost(t, os.MkdirAll(tree+"/etc", 0o755), os.WriteFile(tree+"/etc/passwd", []byte("node:x:1000:1000::/:/bin/sh\n"), 0o644))
+	c.run(t, "template", "create", "node", "--from", "dir:"+tree, "--bare")
+	c.offer(t, "project")
+	box := c.run(t, "sandbox", "create", "--template", "node", "--volume", "project:/work")
+	c.run(t, "sandbox", "exec", box, "[ $UID = 1001 ] && echo more >>/work/sub/file")
 	c.run(t, "sandbox", "kill", box)
 }
 

@@ -61,7 +61,7 @@ func (vc volumeCommands) volumeCreate() *cobra.Command {
 	c.Flags().StringVar(&req.HostPath, "host-path", "", "use this existing `directory` of the hosts, within their setting host-paths (administrators only)")
 	c.Flags().StringVar(&req.Node, "node", "", "with --host-path: the only `node` that has the files (default: every node with that directory)")
 	c.Flags().BoolVar(&req.ReadOnly, "read-only", false, "with --host-path: allow no changes")
-	c.Flags().StringVar(&req.Owner, "owner", "", "with --host-path: the `UID:GID` that the files have in sandboxes (default: "+types.DefaultHostOwner+")")
+	c.Flags().StringVar(&req.Owner, "owner", "", "with --host-path: the `UID:GID` that the files have in sandboxes (default: each sandbox's user)")
 	return c
 }
 
@@ -123,7 +123,7 @@ func (vc volumeCommands) volumeShow() *cobra.Command {
 				if v.HostPath != "" {
 					command.Row(w, "host path", v.HostPath)
 					command.Row(w, "read-only", strconv.FormatBool(v.ReadOnly))
-					command.Row(w, "owner", v.Owner)
+					command.Row(w, "owner", command.OrDash(v.Owner))
 				}
 				command.Row(w, "size", command.SizeOrDash(v.SizeBytes))
 				command.Row(w, "snapshot", strconv.FormatBool(v.Snapshot))

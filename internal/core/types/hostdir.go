@@ -11,9 +11,6 @@ import (
 // StorageHost is the driver of a volume that is an existing directory of the hosts. No storage class has it.
 const StorageHost StorageDriver = "host"
 
-// DefaultHostOwner is the user of the base template.
-const DefaultHostOwner = "1000:1000"
-
 // HostDir is a directory of the hosts that an administrator has offered as a volume.
 type HostDir struct {
 	Path string
@@ -49,6 +46,9 @@ func (h HostDir) Check() error {
 	if !path.IsAbs(h.Path) || path.Clean(h.Path) != h.Path || len(h.Path) > maxMountPath || strings.ContainsRune(h.Path, 0) {
 		return errdefs.Invalidf("host path %.80q: expected an absolute path of at most %d bytes without dot segments, as in /srv/datasets", h.Path, maxMountPath)
 	}
+	if h.Owner == "" { // each sandbox's default user
+		return nil
+	}
 	_, _, err := ParseOwner(h.Owner)
 	return err
 }
@@ -59,7 +59,7 @@ func ParseOwner(text string) (uid, gid uint32, err error) {
 	u, userErr := strconv.ParseUint(user, 10, 16)
 	g, groupErr := strconv.ParseUint(group, 10, 16)
 	if userErr != nil || groupErr != nil {
-		return 0, 0, errdefs.Invalidf("owner %.40q: expected UID:GID with numbers from 0 to 65535, as in %s", text, DefaultHostOwner)
+		return 0, 0, errdefs.Invalidf("owner %.40q: expected UID:GID with numbers from 0 to 65535, as in 1000:1000", text)
 	}
 	return uint32(u), uint32(g), nil
 }

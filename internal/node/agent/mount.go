@@ -13,6 +13,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/volume"
 )
 
 // mounter is an engine that can mount a host directory into a running guest.
@@ -35,7 +37,7 @@ func (gs *guests) canMount(ctx context.Context, volumes []types.VolumeMount) err
 		return errdefs.Unsupportedf("node %s cannot mount volumes: its engine %s does not support them", gs.node, caps.Name)
 	}
 	for _, v := range volumes {
-		if _, err := gs.mountOf(ctx, v, !v.ReadOnly); err != nil {
+		if _, err := gs.locateVolume(ctx, v, !v.ReadOnly); err != nil {
 			return err
 		}
 	}
@@ -43,10 +45,10 @@ func (gs *guests) canMount(ctx context.Context, volumes []types.VolumeMount) err
 }
 
 // mountsOf returns the host directories of volumes. It returns ErrConflict for a volume that the node does not have.
-func (gs *guests) mountsOf(ctx context.Context, volumes []types.VolumeMount) ([]engine.Mount, error) {
+func (gs *guests) mountsOf(ctx context.Context, r *journal.Record) ([]engine.Mount, error) {
 	var out []engine.Mount
-	for _, v := range volumes {
-		m, err := gs.mountOf(ctx, v, false)
+	for _, v := range r.Volumes {
+		m, err := gs.mountFor(ctx, r, v, false)
 		if err != nil {
 			return nil, err
 		}
@@ -55,24 +57,22 @@ func (gs *guests) mountsOf(ctx context.Context, volumes []types.VolumeMount) ([]
 	return out, nil
 }
 
-func (gs *guests) mountOf(ctx context.Context, v types.VolumeMount, create bool) (engine.Mount, error) {
+func (gs *guests) locateVolume(ctx context.Context, v types.VolumeMount, create bool) (volume.Source, error) {
 	s, err := gs.volumes.Source(ctx, v.Volume, v.SubPath, create)
 	if errors.Is(err, errdefs.ErrNotFound) { // a create would mistake ErrNotFound for a missing image
-		return engine.Mount{}, errdefs.Conflictf("the files of volume %s are missing: %v", v.Name, err)
+		return s, errdefs.Conflictf("the files of volume %s are missing: %v", v.Name, err)
 	}
 	if err != nil {
-		return engine.Mount{}, fmt.Errorf("volume %s: %w", v.Name, err)
+		return s, fmt.Errorf("volume %s: %w", v.Name, err)
 	}
-	return engine.Mount{
-		Dir: s.Dir, Sub: s.Sub, Path: v.Path, ReadOnly: v.ReadOnly || s.ReadOnly, Shared: v.Shared, Foreign: s.Foreign, Owner: engine.Owner{UID: s.UID, GID: s.GID},
-	}, nil
+	return s, nil
 }
 
 // mountVolumes mounts the volumes of a claimed warm sandbox.
 //
 // Preconditions: the caller holds in.op.
 func (gs *guests) mountVolumes(ctx context.Context, in *instance) error {
-	mounts, err := gs.mountsOf(ctx, in.record().Volumes)
+	mounts, err := gs.mountsOf(ctx, new(in.record()))
 	if err != nil {
 		return err
 	}

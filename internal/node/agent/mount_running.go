@@ -46,7 +46,7 @@ func (gs *guests) addMount(ctx context.Context, in *instance, v types.VolumeMoun
 	if !ok {
 		return errdefs.Unsupportedf("node %s cannot mount volumes into a running sandbox", gs.node)
 	}
-	m, err := gs.mountOf(ctx, v, !v.ReadOnly)
+	m, err := gs.mountFor(ctx, new(in.record()), v, !v.ReadOnly)
 	if err != nil {
 		return err
 	}

@@ -30,6 +30,7 @@ type guests struct {
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 	limiter     *startLimiter
 	volumes     *volume.Manager
+	users       imageUsers
 	secret      atomic.Pointer[[]byte] // nil until it is known
 	incremental atomic.Bool            // the server allows checkpoints with shared files
 	egressCA    atomic.Value           // the certificate as a PEM string, once it is known
@@ -153,7 +154,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	}
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	spec.Volatile = r.BuildID != "" // dpkg flushes every package
-	if spec.Mounts, err = gs.mountsOf(ctx, r.Volumes); err != nil {
+	if spec.Mounts, err = gs.mountsOf(ctx, &r); err != nil {
 		return err
 	}
 	if r.Engine.UsesSentry() {

@@ -96,7 +96,9 @@ func (d *hostDriver) split() (s Source, err error) {
 			return s, errdefs.Conflictf("host directory %s overlaps %s, which has Cloister's own data: choose another directory", d.Path, own)
 		}
 	}
-	s.UID, s.GID, err = types.ParseOwner(d.Owner)
+	if s.HasOwner = d.Owner != ""; s.HasOwner {
+		s.UID, s.GID, err = types.ParseOwner(d.Owner)
+	}
 	return s, err
 }
 

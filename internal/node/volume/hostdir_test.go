@@ -29,7 +29,6 @@ func newHostManager(t *testing.T) (k *Manager, root string) {
 }
 
 func hostVolume(h types.HostDir) *agentv1.Volume {
-	h.Owner = types.DefaultHostOwner
 	return &agentv1.Volume{Id: string(types.NewVolumeID()), Storage: &agentv1.Storage{Driver: string(types.StorageHost), Parameters: h.Parameters()}}
 }
 

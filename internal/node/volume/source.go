@@ -18,9 +18,9 @@ import (
 // Source is where a directory of a volume is on the host: at Sub below Dir. Guests may control Sub, so open it with package beneath.
 type Source struct {
 	Dir, Sub string
-	// Foreign means that the volume is a host directory. Only such a volume is ReadOnly, and has a UID and GID to show in sandboxes.
-	Foreign, ReadOnly bool
-	UID, GID          uint32
+	// Foreign means that the volume is a host directory. Only such a volume is ReadOnly, or HasOwner: a UID and GID to show in sandboxes.
+	Foreign, ReadOnly, HasOwner bool
+	UID, GID                    uint32
 }
 
 // Source locates a subpath of a volume, or its top if subPath is empty. With create, it creates a missing subpath in a writable volume.

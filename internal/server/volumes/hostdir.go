@@ -28,7 +28,7 @@ var ErrNoHostDir = errors.New("the node lacks a host directory")
 // offer creates the volume for a host directory that at least one node has.
 func (s *Manager) offer(ctx context.Context, req *Request) (types.Volume, error) {
 	host := req.Host
-	host.Path, host.Owner = cmp.Or(strings.TrimRight(host.Path, "/"), host.Path), cmp.Or(host.Owner, types.DefaultHostOwner)
+	host.Path = cmp.Or(strings.TrimRight(host.Path, "/"), host.Path)
 	switch {
 	case host.Path == "":
 		return types.Volume{}, errdefs.Invalidf("only a volume with a host path can have a node or an owner, or be read-only")

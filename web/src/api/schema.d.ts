@@ -3695,7 +3695,7 @@ export interface components {
             name: string;
             /** @description Name or ID of the only node that has host_path. Without it, all nodes that have the directory must have the same files in it. */
             node?: string;
-            /** @description The UID:GID that the files of host_path have in sandboxes. The default is 1000:1000. */
+            /** @description The UID:GID that the files of host_path have in sandboxes. The default is the user of each sandbox. */
             owner?: string;
             /** @description Allow no changes to host_path. */
             read_only?: boolean;

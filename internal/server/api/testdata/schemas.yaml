@@ -299,7 +299,7 @@ CreateVolume:
   host_path: An existing directory of the hosts to use as the volume. It must be within a node's setting host-paths.
   node: Name or ID of the only node that has host_path. Without it, all nodes that have the directory must have the same files in it.
   read_only: Allow no changes to host_path.
-  owner: The UID:GID that the files of host_path have in sandboxes. The default is 1000:1000.
+  owner: The UID:GID that the files of host_path have in sandboxes. The default is the user of each sandbox.
 
 CreateWebhook:
   _: A request to create a webhook.

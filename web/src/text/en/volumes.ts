@@ -24,7 +24,7 @@ export const volumes = {
   hostPathHint: 'Must be within the host-paths setting of the nodes.',
   everyNode: 'Every node that has it; the files must be the same',
   owner: 'Owner in sandboxes',
-  ownerHint: 'UID:GID. Default: 1000:1000',
+  ownerHint: 'UID:GID. Default: the user of each sandbox',
   readOnly: 'Read-only',
   removeHostText: (path: string) => `The files in ${path} remain.`,
   mount: 'Mount',
