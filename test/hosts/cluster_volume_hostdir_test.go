@@ -40,6 +40,7 @@ func TestHostDirectories(t *testing.T) {
 	t.Run("owners and privileges", c.ownersAndPrivileges)
 	t.Run("open file in a subpath", c.openFileInSubPath)
 	t.Run("another user", c.anotherUser)
+	t.Run("resize without the directory", c.resizeWithoutDirectory)
 	t.Run("nested mount", c.nestedMount)
 	for _, engine := range []string{"gvisor", "container"} {
 		t.Run("read-only in "+engine, func(t *testing.T) { c.readOnly(t, engine) })
@@ -108,6 +109,15 @@ func (c *hostDirs) anotherUser(t *testing.T) {
 	c.offer(t, "project")
 	box := c.run(t, "sandbox", "create", "--template", "node", "--volume", "project:/work")
 	c.run(t, "sandbox", "exec", box, "[ $UID = 1001 ] && echo more >>/work/sub/file")
+	c.run(t, "sandbox", "kill", box)
+}
+
+func (c *hostDirs) resizeWithoutDirectory(t *testing.T) {
+	dir := c.offer(t, "renamed")
+	box := c.run(t, "sandbox", "create", "--volume", "renamed:/work")
+	c.onHost(t, os.Rename(dir, dir+"-since"))
+	c.fails(t, "does not exist", "sandbox", "restart", box, "--memory", "1GiB")
+	c.want(t, box, "cat /work/sub/file", "renamed")
 	c.run(t, "sandbox", "kill", box)
 }
 

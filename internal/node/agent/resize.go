@@ -24,7 +24,7 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 	}
 	defer a.release(in)
 	size := wire.ResourcesFromWire(req.GetResources())
-	if err = a.saver.checkResize(in, size, req.GetPermitted()); err == nil {
+	if err = a.saver.checkResize(ctx, in, size, req.GetPermitted()); err == nil {
 		err = a.saver.resize(context.WithoutCancel(ctx), in, size)
 	}
 	if err != nil {
@@ -34,7 +34,7 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 	return &agentv1.ResizeResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
 }
 
-func (sv *saver) checkResize(in *instance, size types.Resources, permitted bool) error {
+func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resources, permitted bool) error {
 	r := in.record()
 	var freed journal.Amount
 	switch {
@@ -51,6 +51,9 @@ func (sv *saver) checkResize(in *instance, size types.Resources, permitted bool)
 	}
 	if why := sv.journal.Shortfall(size, freed); why != "" {
 		return errdefs.Exhaustedf("its node lacks capacity: %s", why)
+	}
+	if _, err := sv.guests.mountsOf(ctx, &r); err != nil { // a host directory may be gone since it was mounted
+		return err
 	}
 	return sv.checkNotEvacuating()
 }
@@ -88,7 +91,10 @@ func (sv *saver) resize(ctx context.Context, in *instance, size types.Resources)
 		if back == nil && before.State == types.StateRunning {
 			back = resume(true)
 		}
-		return errors.Join(err, back)
+		if back != nil {
+			return fmt.Errorf("it is paused with its files, and `cloister sandbox resume` boots it: %w", errors.Join(err, back))
+		}
+		return err
 	}
 	if before.State == types.StatePaused && !before.Interrupted {
 		return sv.pause(ctx, in, before.PausedKind, "")
