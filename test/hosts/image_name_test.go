@@ -43,7 +43,13 @@ func TestImageNames(t *testing.T) {
 		}
 	}
 	login := map[string]string{client.SecretRegistryKey: "http://" + r.Addr + "/", client.SecretUsernameKey: registry.User}
-	if _, err := tenant.CreateSecret(t.Context(), client.CreateSecretRequest{Name: "login", Value: "sesame\r\n", Metadata: login}); err != nil {
+	if _, err := tenant.CreateSecret(t.Context(), client.CreateSecretRequest{Name: "login", Value: "expired", Metadata: login}); err != nil {
+		t.Fatal(err)
+	}
+	if err := create(image); err == nil || !strings.Contains(err.Error(), "secret rotate") {
+		t.Errorf("with a wrong password: %v", err)
+	}
+	if _, err := tenant.RotateSecret(t.Context(), "login", client.RotateSecretRequest{Value: "sesame\r\n"}); err != nil {
 		t.Fatal(err)
 	}
 

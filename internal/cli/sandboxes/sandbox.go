@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -316,6 +317,9 @@ func (sc sandboxCommands) sandboxCreate() *cobra.Command {
 				return err
 			}
 			s, err := cn.API.CreateSandbox(c.Context(), req)
+			if err != nil && strings.Contains(flags.template, ":") && !imagename.Has(flags.template) && (client.IsNotFound(err) || client.IsInvalid(err)) {
+				err = fmt.Errorf("%w; for an image in a registry, use --image", err)
+			}
 			if err != nil {
 				return cn.Check(err)
 			}

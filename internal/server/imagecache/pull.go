@@ -66,8 +66,6 @@ func (c *Cache) lookUp(ctx context.Context, k key, by types.KeyRole) (imagename.
 	switch {
 	case errors.Is(err, errdefs.ErrUnsupported): // an older node pulls the tag itself
 		return k.image, nil
-	case errors.Is(err, errdefs.ErrDenied):
-		return k.image, fmt.Errorf("%w; `cloister secret create NAME --registry %s --username USER` stores a project's credentials", err, k.image.Registry)
 	case err != nil:
 		return k.image, err
 	}

@@ -68,7 +68,7 @@ func (c *Manager) tryWake(ctx context.Context, box types.Sandbox) (route types.R
 		return types.Route{}, err != nil, err
 	}
 	if !box.Route().AutoResume && !box.AwaitsMemory() {
-		return types.Route{}, true, errdefs.Conflictf("sandbox %s is %s and cannot be resumed by a request: connect to it to resume it", box.ID, box.State)
+		return types.Route{}, true, errdefs.Conflictf("sandbox %s is %s and cannot be resumed by a request: connect to it to resume it, with the SDK or `cloister sandbox resume`", box.ID, box.State)
 	}
 	h, err := c.cluster.Resolve(ctx, box.ID)
 	if err != nil {
