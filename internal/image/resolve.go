@@ -2,6 +2,8 @@ package image
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -26,8 +28,13 @@ func (s *Store) Resolve(ctx context.Context, req Request) (string, error) {
 		return head.Digest.String(), nil
 	}
 	got, err := remote.Get(ref, options...) // some registries omit the digest from a HEAD, whose errors have no message either
-	if err != nil {
-		return "", registryError(ctx, "pull", err)
+	switch err = registryError(ctx, "pull", err); {
+	case err == nil:
+		return got.Digest.String(), nil
+	case !errors.Is(err, errdefs.ErrDenied) || ctx.Err() != nil: // a denial by outbound-hosts cancels ctx
+		return "", err
+	case req.Username != "":
+		return "", fmt.Errorf("%w; the project's credentials are those of %q, and `cloister secret rotate` replaces them", err, req.Username)
 	}
-	return got.Digest.String(), nil
+	return "", fmt.Errorf("%w; `cloister secret create NAME --registry %s --username USER` stores them for the project", err, ref.Context().RegistryStr())
 }

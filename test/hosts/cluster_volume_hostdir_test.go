@@ -35,6 +35,8 @@ func TestHostDirectories(t *testing.T) {
 	programs := []string{"/bin/ln", "/bin/chown", "/bin/mknod", "/bin/cp", "/usr/bin/stat"}
 	c := &hostDirs{harness.NewCluster(t, harness.Shape{Nodes: 1, Programs: programs, Flags: harness.ContainerFlags()}), root}
 	c.fails(t, "host-paths", "volume", "create", "early", "--host-path", root)
+	c.fails(t, "--host-path", "sandbox", "create", "--volume", root+":/app")
+	c.fails(t, "--image", "sandbox", "create", "--template", "python:3.13")
 	home := c.Join(c.Lab.Machine("home"), "node", "--host-paths", root)
 	c.Wait("the node", func(ctx context.Context) bool { return nodeState(ctx, c.Cluster, home) == "ready" })
 	t.Run("owners and privileges", c.ownersAndPrivileges)

@@ -33,7 +33,7 @@ func (tc templateCommands) refreshImage(ctx context.Context, image string) error
 	if err != nil {
 		return err
 	}
-	return tc.Print(b, func(w io.Writer) { command.Row(w, "image "+image+" is up to date") })
+	return tc.Print(b, func(w io.Writer) { command.Row(w, "image "+image+" is cached, and matches its registry") })
 }
 
 // pullImage pulls an image and waits for it. An interrupt does not cancel the pull, because other creates may share it.

@@ -176,6 +176,9 @@ func parseMounts(args []string) ([]client.VolumeMount, error) {
 	var out []client.VolumeMount
 	for _, arg := range args {
 		m, err := types.ParseMount(arg)
+		if strings.Contains(arg, ":") && strings.IndexAny(arg, "/.~") == 0 { // Docker's syntax
+			err = fmt.Errorf("volume %q: expected NAME:PATH; `cloister volume create NAME --host-path DIR` offers a directory of the host", arg)
+		}
 		if err != nil {
 			return nil, &command.UsageError{Err: err}
 		}

@@ -46,7 +46,7 @@ func (u *imageUsers) lookUp(ctx context.Context, store images, who imageUser) (e
 		return owner, nil
 	}
 	err := store.Inspect(ctx, who.digest, func(t *tree.Tree) error {
-		passwd, _ := t.ReadFile("/etc/passwd", maxPasswdBytes)                                       // a numeric user needs none
+		passwd, _ := t.ReadFile("/etc/passwd", maxPasswdBytes) // a numeric user needs none
 		// Root owns the files if the user is unknown, or has IDs outside of a container's range.
 		if found, err := user.GetExecUser(who.name, nil, bytes.NewReader(passwd), nil); err == nil {
 			owner.UID, owner.GID, _ = types.ParseOwner(fmt.Sprintf("%d:%d", found.Uid, found.Gid))
