@@ -8,11 +8,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -57,9 +57,9 @@ type Blanks struct {
 	mu sync.Mutex
 }
 
-// Path returns the image of a size. options are for mke2fs, and must be the same in all calls for that size.
+// Path returns the image of a size. options are for mke2fs.
 func (b *Blanks) Path(ctx context.Context, bytes int64, options ...string) (string, error) {
-	path := filepath.Join(b.Dir, strconv.FormatInt(bytes, 10))
+	path := filepath.Join(b.Dir, fmt.Sprintf("%d-%08x", bytes, crc32.ChecksumIEEE(fmt.Append(nil, options))))
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, err := os.Stat(path); err == nil {

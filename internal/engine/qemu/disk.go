@@ -17,7 +17,8 @@ import (
 func (e *Engine) makeDisk(ctx context.Context, scratch, from string, bytes int64) (*os.File, error) {
 	if from == "" {
 		var err error
-		if from, err = e.blanks.Path(ctx, bytes, "-J", "size=4"); err != nil {
+		// With a resize inode, growing the disk needs a larger transaction than this journal allows.
+		if from, err = e.blanks.Path(ctx, bytes, "-J", "size=4", "-O", "^resize_inode"); err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package vminit
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"unsafe"
@@ -23,7 +24,11 @@ func growDisk(bytes int64) error {
 		return fmt.Errorf("read the block size: %w", err)
 	}
 	blocks := bytes / st.Bsize
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), resizeFS, uintptr(unsafe.Pointer(&blocks))); errno != 0 { //nolint:gosec // x/sys has no ioctl for a 64-bit pointer
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), resizeFS, uintptr(unsafe.Pointer(&blocks))) //nolint:gosec // x/sys has no ioctl for a 64-bit pointer
+	if errno == unix.ENOSPC {
+		return errors.New("the disk's journal is too small to grow it, as in sandboxes from before version 0.4: copy the files to a new sandbox")
+	}
+	if errno != 0 {
 		return fmt.Errorf("grow the file system to %d bytes: %w", bytes, errno)
 	}
 	return nil
