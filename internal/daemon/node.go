@@ -109,8 +109,6 @@ func (d *daemon) buildNode(ctx context.Context) error {
 	if err := d.connectNode(ctx, parts, &cfg, &deps); err != nil {
 		return err
 	}
-	parts.emulation = d.loadEmulationPolicy()
-	cfg.RequireKVM = parts.emulation.set
 	if err := d.buildVMs(ctx, parts, jr, &cfg); err != nil {
 		return err
 	}

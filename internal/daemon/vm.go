@@ -38,6 +38,8 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 	if err != nil {
 		return err
 	}
+	n.emulation = d.loadEmulationPolicy()
+	cfg.RequireKVM = n.emulation.set
 	n.vms, err = vmm.New(ctx, vmm.Config{
 		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check,
 		Dir: d.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: jr, Resolvers: n.network.Resolvers, Logger: d.log,

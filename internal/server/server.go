@@ -210,8 +210,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.limitRecords(s.Cluster)
 	s.Cluster.Index.Watch(func(e *cluster.Entry) { s.Watch.Sandbox(&e.Sandbox) })
-	s.Templates = templates.New(s.Cluster, cfg.Templates, cfg.UploadDir, keys.uploads)
-	s.Images = imagecache.New(s.Cluster, s.Templates)
+	s.setUpTemplates(&cfg, keys.uploads)
 	s.Volumes = volumes.New(s.Cluster, volumes.Config{Records: cfg.Volumes, Classes: cfg.StorageClasses, Secret: keys.volumes, HTTPClient: cfg.NodeFiles})
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
@@ -245,6 +244,11 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s.connectCallbacks()
 	return s, errors.Join(s.Routing.Load(ctx), s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg))
+}
+
+func (s *Server) setUpTemplates(cfg *Config, uploadSecret []byte) {
+	s.Templates = templates.New(s.Cluster, cfg.Templates, cfg.UploadDir, uploadSecret)
+	s.Images = imagecache.New(s.Cluster, s.Templates)
 }
 
 func (s *Server) setUpVMs(cfg *Config, keySecret []byte) {

@@ -37,7 +37,7 @@ func TestWorkspaceTutorial(t *testing.T) {
 	image := hub.Push("debian:13", registry.Image(t, v1.Config{}, harness.TinyTree(t, "sed")))
 	d := harness.Start(t, "--host-paths", projects, "--outbound-hosts", hub.Addr)
 	lab := step{script: fmt.Sprintf("export PROJECTS=%q IMAGE=%q\nssh() { command ssh -F ~/.ssh/config \"$@\"; }\n", projects, image)} // ssh ignores HOME
-	runSteps(t, d, page, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister down "})
+	runSteps(t, d, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister down "})
 }
 
 // TestVMTutorial runs the shell blocks of the VM tutorial. It builds a Debian image and boots it three times.
@@ -51,7 +51,7 @@ func TestVMTutorial(t *testing.T) {
 
 // step is a runnable code block of a page.
 type step struct {
-	script string
+	page, script string
 	// output is the expected standard output. Empty means that only the exit code is checked.
 	output string
 }
@@ -71,11 +71,11 @@ func readSteps(t *testing.T, page string) []step {
 	for _, block := range codeBlock.FindAllStringSubmatch(string(text), -1) {
 		switch language, code := block[1], block[2]; {
 		case language == "sh":
-			steps = append(steps, step{script: code})
+			steps = append(steps, step{page: page, script: code})
 		case language == "console":
-			steps = append(steps, step{script: promptedCommands(code)})
+			steps = append(steps, step{page: page, script: promptedCommands(code)})
 		case language == "js":
-			steps = append(steps, step{script: "cat >step.mjs <<'END'\n" + code + "END\nnode step.mjs\n"})
+			steps = append(steps, step{page: page, script: "cat >step.mjs <<'END'\n" + code + "END\nnode step.mjs\n"})
 		case language == "text" && len(steps) > 0:
 			steps[len(steps)-1].output = code
 		case language != "python":
@@ -126,11 +126,12 @@ func joinSteps(t *testing.T, steps []step, setup []string) string {
 // install software or start a daemon; the harness has done their work.
 func runPage(t *testing.T, d *harness.Daemon, page string, timeout time.Duration, setup ...string) {
 	t.Helper()
-	runSteps(t, d, page, readSteps(t, page), timeout, setup)
+	runSteps(t, d, readSteps(t, page), timeout, setup)
 }
 
-func runSteps(t *testing.T, d *harness.Daemon, page string, steps []step, timeout time.Duration, setup []string) {
+func runSteps(t *testing.T, d *harness.Daemon, steps []step, timeout time.Duration, setup []string) {
 	t.Helper()
+	page := steps[len(steps)-1].page
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euxo", "pipefail", "-c", joinSteps(t, steps, setup))

@@ -14,6 +14,7 @@ func TestResize(t *testing.T) {
 	d := harness.Start(t, harness.ContainerFlags()...)
 	for _, engine := range []string{"gvisor", "container"} {
 		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
 			s := newResized(t, d, engine)
 			s.checkRefusals()
 			s.checkGrowth()

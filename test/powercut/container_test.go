@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"strconv"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
@@ -48,7 +49,7 @@ func TestContainerSurvivesPowerCuts(t *testing.T) {
 		m.boot()
 		m.run(id)
 		for number := 1; number <= cut; number++ {
-			if got, err := read(t.Context(), fmt.Sprint(number)); err != nil || !bytes.Equal(got, content(number)) {
+			if got, err := read(t.Context(), strconv.Itoa(number)); err != nil || !bytes.Equal(got, content(number)) {
 				t.Fatalf("file %d has changed: %d bytes, %v", number, len(got), err)
 			}
 		}

@@ -25,7 +25,7 @@ func Open(top, sub string) (*os.File, error) {
 		if err == nil {
 			return os.NewFile(uintptr(fd), name), nil
 		}
-		if err != unix.EINTR { //nolint:errorlint // never wrapped
+		if err != unix.EINTR {
 			return nil, &fs.PathError{Op: "open", Path: name, Err: err}
 		}
 	}

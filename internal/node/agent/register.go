@@ -63,15 +63,7 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		return nil, err
 	}
 	if a.primary {
-		a.guests.egressCA.Store(resp.GetEgressCa())
-		a.serverHonorsProjects.Store(resp.GetHonorsProjects())
-		a.artifacts.setEpoch(resp.GetEpoch())
-	}
-	if a.primary && a.cfg.RequireKVM != nil {
-		a.cfg.RequireKVM(resp.GetRequireKvm())
-	}
-	if a.primary && a.guests.sentries != nil {
-		a.guests.sentries.Trust(resp.GetTrustedSentries())
+		a.takeSettings(resp)
 	}
 	reg := &registration{epoch: resp.GetEpoch(), acked: resp.GetAcknowledgedSequence(), address: req.GetAddress(), withdrawals: withdrawals}
 	reg.full = reg.acked == 0 || withdrawals > 0
@@ -102,4 +94,17 @@ func (a *reporter) takeSecret(ctx context.Context, secret []byte) error {
 	}
 	a.savedSecret = secret
 	return nil
+}
+
+// takeSettings applies what the primary server has sent with a registration.
+func (a *reporter) takeSettings(resp *nodev1.RegisterResponse) {
+	a.guests.egressCA.Store(resp.GetEgressCa())
+	a.serverHonorsProjects.Store(resp.GetHonorsProjects())
+	a.artifacts.setEpoch(resp.GetEpoch())
+	if a.cfg.RequireKVM != nil {
+		a.cfg.RequireKVM(resp.GetRequireKvm())
+	}
+	if a.guests.sentries != nil {
+		a.guests.sentries.Trust(resp.GetTrustedSentries())
+	}
 }

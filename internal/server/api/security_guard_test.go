@@ -62,14 +62,14 @@ func onlyAdministratorsOfferDirectories(t *testing.T, c *securityCluster) {
 		t.Errorf("an administrator offered a directory: %d", status)
 	}
 	course := types.InProject(t.Context(), "course")
-	v, err := c.Server.Volumes.Create(course, volumes.Request{Name: "offered", Host: types.HostDir{Path: "/srv/a", ReadOnly: true}})
+	v, err := c.Volumes.Create(course, volumes.Request{Name: "offered", Host: types.HostDir{Path: "/srv/a", ReadOnly: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	x.ids["volumes"], x.words["VOLUME"] = string(v.ID), string(v.ID)
 	for _, pattern := range tenantRoutes(t, changes, creates) {
 		x.send(t, pattern)
-		for _, now := range c.Server.Volumes.List(course) {
+		for _, now := range c.Volumes.List(course) {
 			if now.Driver == types.StorageHost && (now.ID != v.ID || now.HostDir() != v.HostDir()) {
 				t.Fatalf("%s gave the project the directory %+v", pattern, now.Volume)
 			}

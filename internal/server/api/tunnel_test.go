@@ -120,7 +120,7 @@ func TestRevocationClosesABlockedTunnel(t *testing.T) {
 	}
 	x.revoke()
 	<-x.returned
-	if <-results == nil || <-results == nil {
+	if first, second := <-results, <-results; first == nil || second == nil {
 		t.Errorf("the server accepted %d MiB that nobody read", mebibytes)
 	}
 }
