@@ -26,6 +26,10 @@ func TestNodeEnforcesRequireKVM(t *testing.T) {
 		t.Fatal(err)
 	}
 	emulated := vm.Accel != "kvm" // a host with KVM must be unaffected
+	l.Wait("the node to cache the templates", func(ctx context.Context) bool {
+		_, code := node.CLI(ctx, "sandbox", "create")
+		return code == 0
+	})
 
 	l.Server.Signal(syscall.SIGTERM)
 	l.Server.Again("--require-kvm")
