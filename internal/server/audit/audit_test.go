@@ -175,3 +175,38 @@ func TestTruncationWhileStopped(t *testing.T) {
 		})
 	}
 }
+
+// busyHeads queues a record whenever the head is stored, until none are left.
+type busyHeads struct {
+	memoryHeads
+
+	log  *Log
+	left int
+}
+
+func (b *busyHeads) PutAuditHead(ctx context.Context, head types.AuditHead) error {
+	if b.left > 0 {
+		b.left--
+		b.log.Add(numbered(b.left))
+	}
+	return b.memoryHeads.PutAuditHead(ctx, head)
+}
+
+func TestFreezeDoesNotWaitForLaterRecords(t *testing.T) {
+	heads := &busyHeads{left: 20}
+	cfg := config(t, t.TempDir(), nil)
+	cfg.Heads, cfg.MaxAge = heads, time.Nanosecond // each batch starts a file, which stores the head
+	l, err := Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	heads.log = l
+	const queued = 2*maxBatch + 1
+	fill(l, 0, queued)
+	if err := l.Freeze(t.Context(), func(context.Context) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if heads.head.Line < queued || heads.left == 0 {
+		t.Errorf("wrote %d lines with %d records yet to arrive; want the %d queued ones, before the last arrives", heads.head.Line, heads.left, queued)
+	}
+}

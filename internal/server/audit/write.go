@@ -112,12 +112,14 @@ func (l *Log) truncateTorn() error {
 	return nil
 }
 
-// write writes the queued records. It requires mu.
+// write writes the records that are queued now. Later ones may stay queued, or a steady stream would keep mu locked forever. It requires mu.
 func (l *Log) write(ctx context.Context) error {
 	if l.cfg.Replicated {
 		return nil
 	}
-	for batch := l.queue.peek(maxBatch); len(batch) > 0; batch = l.queue.peek(maxBatch) {
+	left := l.queue.size() + 1 // peek may add a record that reports a loss
+	for batch := l.queue.peek(maxBatch); len(batch) > 0 && left > 0; batch = l.queue.peek(maxBatch) {
+		left -= len(batch)
 		if err := l.prepareFile(ctx); err != nil {
 			return err
 		}
