@@ -52,6 +52,6 @@ func (o *onDemandInterpreter) start(r *reaper) error {
 		return err
 	}
 	attr := &syscall.ProcAttr{Files: []uintptr{socket.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}}
-	_, err = r.start(self, []string{agentName, interpreter.Command, interpreter.OnDemand}, attr, func(syscall.WaitStatus) { o.running.Store(false) })
+	_, err = r.start(self, []string{agentName, interpreter.Command, interpreter.OnDemand}, attr, func(int, syscall.WaitStatus) { o.running.Store(false) })
 	return err
 }

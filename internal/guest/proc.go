@@ -112,8 +112,8 @@ func statusText(status syscall.WaitStatus) string {
 }
 
 // collected is called by the reaper with the exit status.
-func (p *proc) collected(status syscall.WaitStatus) {
-	p.status, p.memory = status, oom.Explain(p.pid, status, p.startedAt)
+func (p *proc) collected(pid int, status syscall.WaitStatus) {
+	p.status, p.memory = status, oom.Explain(pid, status, p.startedAt)
 	if oom.Killed(status) && p.cgroup.OOMKills() > p.oomKills {
 		p.memory = "out of memory: a process was killed"
 	}

@@ -23,15 +23,18 @@ type reaper struct {
 
 	// mu is held while forking, so that a child is registered before it can be reaped.
 	mu       sync.Mutex
-	children map[int]func(syscall.WaitStatus)
+	children map[int]exitFunc
 }
 
+// exitFunc receives a child's exit. It may run before start has returned the PID.
+type exitFunc func(pid int, status syscall.WaitStatus)
+
 func newReaper(orphans bool) *reaper {
-	return &reaper{orphans: orphans, children: map[int]func(syscall.WaitStatus){}}
+	return &reaper{orphans: orphans, children: map[int]exitFunc{}}
 }
 
 // start forks and executes. exited is called once on the reaper's goroutine, and must not block.
-func (r *reaper) start(path string, argv []string, attr *syscall.ProcAttr, exited func(syscall.WaitStatus)) (int, error) {
+func (r *reaper) start(path string, argv []string, attr *syscall.ProcAttr, exited exitFunc) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	pid, err := syscall.ForkExec(path, argv, attr) //nolint:gosec // The agent's purpose is to run clients' commands.
@@ -86,39 +89,39 @@ func (r *reaper) run(ctx context.Context) {
 
 func (r *reaper) collect() {
 	for {
-		exited, status := r.next()
+		exited, pid, status := r.next()
 		if exited == nil {
 			return
 		}
-		exited(status)
+		exited(pid, status)
 	}
 }
 
 // next reaps one child and returns its callback, or nil if none has exited. It also reaps orphans. No fork can run concurrently, so an
 // unknown PID is an orphan.
-func (r *reaper) next() (exited func(syscall.WaitStatus), status syscall.WaitStatus) {
+func (r *reaper) next() (exitFunc, int, syscall.WaitStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.orphans {
 		for pid := range r.children {
 			if got, status := waitNow(pid); got == pid {
-				return r.forget(pid), status
+				return r.forget(pid), pid, status
 			}
 		}
-		return nil, 0
+		return nil, 0, 0
 	}
 	for {
 		pid, status := waitNow(-1)
 		if pid <= 0 {
-			return nil, 0
+			return nil, 0, 0
 		}
 		if exited := r.forget(pid); exited != nil {
-			return exited, status
+			return exited, pid, status
 		}
 	}
 }
 
-func (r *reaper) forget(pid int) func(syscall.WaitStatus) {
+func (r *reaper) forget(pid int) exitFunc {
 	exited := r.children[pid]
 	delete(r.children, pid)
 	return exited

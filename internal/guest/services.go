@@ -42,7 +42,7 @@ func (s *Server) runShell(command string, env []string) (syscall.WaitStatus, err
 	defer func() { _ = null.Close() }() // the child has its own
 	attr := &syscall.ProcAttr{Dir: "/", Env: env, Files: []uintptr{null.Fd(), null.Fd(), null.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}}
 	exited := make(chan syscall.WaitStatus, 1)
-	if _, err := s.reaper.start("/bin/sh", []string{"sh", "-c", command}, attr, func(status syscall.WaitStatus) { exited <- status }); err != nil {
+	if _, err := s.reaper.start("/bin/sh", []string{"sh", "-c", command}, attr, func(_ int, status syscall.WaitStatus) { exited <- status }); err != nil {
 		return 0, err
 	}
 	return <-exited, nil
