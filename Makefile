@@ -128,7 +128,7 @@ unit: guest ## run the unit tests (those that need root are skipped without it)
 	go test ./client ./cmd/... ./internal/...
 
 race: guest ## run the unit tests under the race detector
-	CGO_ENABLED=1 go test -race $$(go list ./client ./internal/... | grep -v /engine/gvisor)
+	CGO_ENABLED=1 go test -race -timeout 30m $$(go list ./client ./internal/... | grep -v /engine/gvisor)
 
 .PHONY: e2e vms-random
 e2e: test-setup

@@ -3,6 +3,8 @@ package binary
 import (
 	"bytes"
 	"compress/gzip"
+	"debug/elf"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -44,6 +46,12 @@ func TestSelf(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := self(exe)
+	if isDynamic(t, exe) { // as with the race detector
+		if !errors.Is(err, errDynamic) {
+			t.Errorf("got %v, want %v", err, errDynamic)
+		}
+		return
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,6 +66,16 @@ func TestSelf(t *testing.T) {
 	if whole, err := os.Stat(exe); err != nil || int64(len(got)) >= whole.Size() {
 		t.Errorf("%d bytes of %v, %v: want fewer", len(got), whole, err)
 	}
+}
+
+func isDynamic(t *testing.T, path string) bool {
+	t.Helper()
+	f, err := elf.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = f.Close() }()
+	return f.Section(".interp") != nil
 }
 
 func TestBytes(t *testing.T) {
