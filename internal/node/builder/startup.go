@@ -74,7 +74,10 @@ func (g *guestAgent) startCommand(ctx context.Context, c command, out func(level
 	case <-wait.Done():
 	}
 	late.Stop()
-	err := awaitReady(wait)
+	err := context.Cause(wait)
+	if err == nil {
+		err = awaitReady(wait)
+	}
 	stop(nil)
 	<-ended
 	return err
