@@ -391,6 +391,7 @@ func TestClaimSendsOnlyNewSettings(t *testing.T) {
 		if heard.SandboxID != string(id) || heard.Hostname != string(id) || heard.TemplateID != template || heard.AccessToken != "" || heard.EnvVars != nil {
 			t.Errorf("before the claim it received %+v; want only its identity", heard)
 		}
+		m.onGuest(nil) // the pool is being refilled
 		if b := said[id]; b.SandboxID != "" || b.Hostname != "" || b.TemplateID != "" || b.AccessToken == "" || b.DefaultUser != "user" {
 			t.Errorf("the claim sent %+v; want only the caller's settings", b)
 		}

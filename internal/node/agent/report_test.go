@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -265,8 +266,9 @@ func TestLocalServer(t *testing.T) {
 
 func TestRegistration(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		at := "10.0.0.1:3004"
-		m.cfg.Address, m.cfg.Labels, m.cfg.CPUFeatures = func() string { return at }, map[string]string{"zone": "a"}, []string{"sse2"}
+		var at atomic.Pointer[string]
+		at.Store(new("10.0.0.1:3004"))
+		m.cfg.Address, m.cfg.Labels, m.cfg.CPUFeatures = func() string { return *at.Load() }, map[string]string{"zone": "a"}, []string{"sse2"}
 		n := m.boot()
 		synctest.Wait()
 		r := m.server.registered
@@ -276,11 +278,11 @@ func TestRegistration(t *testing.T) {
 		if l := m.server.lastLoad(); l.GetUsedMemory() <= 0 || l.GetUsedMemory() >= 1 {
 			m.t.Errorf("load: %v", l)
 		}
-		at = "10.0.0.2:3004"
+		at.Store(new("10.0.0.2:3004"))
 		<-time.After(time.Minute)
 		synctest.Wait()
-		if got := m.server.registered.GetAddress(); got != at {
-			m.t.Errorf("registered address is %s after an address change; want %s", got, at)
+		if got := m.server.registered.GetAddress(); got != *at.Load() {
+			m.t.Errorf("registered address is %s after an address change; want %s", got, *at.Load())
 		}
 		n.down()
 	})

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -36,9 +37,9 @@ func (r *reply) WriteMsg(m *dns.Msg) error {
 
 // TestResolver checks that a sandbox resolves names in its own network, and that queries are forwarded only with internet access.
 func TestResolver(t *testing.T) {
-	asked := 0
+	var asked atomic.Int32
 	elsewhere := serveDNS(t, func(w dns.ResponseWriter, q *dns.Msg) {
-		asked++
+		asked.Add(1)
 		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeNotImplemented))
 	})
 	n := &Node{links: map[types.SandboxID]attached{}, byLinkAddr: map[netip.Addr]types.SandboxID{}, remote: map[string][]types.NetworkMember{}}
@@ -69,8 +70,8 @@ func TestResolver(t *testing.T) {
 	if m := (&resolver{node: n}).own(&attached{member: member("iasker", "x", "", "10.176.0.1")}, q); !strings.HasSuffix(m.Answer[0].String(), "10.176.4.1") {
 		t.Errorf("another query has the same first record: %v", m.Answer)
 	}
-	if asked != 2 {
-		t.Errorf("the upstream server was queried %d times; want 2", asked)
+	if asked.Load() != 2 {
+		t.Errorf("the upstream server was queried %d times; want 2", asked.Load())
 	}
 	if err := n.Release(t.Context(), "ishut"); err != nil {
 		t.Fatal(err)
