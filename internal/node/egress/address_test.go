@@ -187,7 +187,10 @@ func TestIPv6IsClosed(t *testing.T) {
 	g := l.guest(only(types.AllTraffic, "2001:db8::/32"))
 	enable := func(name, address, peer, peerMAC string) error {
 		err := os.WriteFile("/proc/sys/net/ipv6/conf/"+name+"/disable_ipv6", []byte("0"), 0o600)
-		out, ipErr := exec.Command("sh", "-ec", `ip addr add $1/64 dev $0 nodad; ip neigh add $2 lladdr $3 dev $0`, name, address, peer, peerMAC).CombinedOutput()
+		// The kernel adds an address's local route in the background, even with nodad.
+		const script = `ip addr add $1/64 dev $0 nodad; ip neigh add $2 lladdr $3 dev $0
+			until ip -6 route show table all type local | grep -qw $1; do sleep 0.01; done`
+		out, ipErr := exec.Command("timeout", "30", "sh", "-ec", script, name, address, peer, peerMAC).CombinedOutput()
 		if err = errors.Join(err, ipErr); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -211,6 +214,7 @@ func TestIPv6IsClosed(t *testing.T) {
 	must(t, errors.Join(err, g.echo("udp4", webAddr+echoPort, "allowed")))
 	l.stop()
 	l.killHolders()
+	wantInterlocks(t, 0)
 	flushRuleset(t)
 	must(t, echo(c, "without the table"))
 	l.wantNotReceived("leak")

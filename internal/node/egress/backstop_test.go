@@ -24,6 +24,7 @@ func TestFlushForwardsNothingForRulesByName(t *testing.T) {
 	must(t, inNamespace(l.outside, func() error { return netlink.RouteAdd(&netlink.Route{Gw: net.ParseIP(hostAddr)}) })) // a flush also ends NAT
 	l.stop()
 	l.killHolders() // as on a kernel without the interlock
+	wantInterlocks(t, 0)
 	flushRuleset(t)
 	_, err := fmt.Fprint(closed.mustDial("udp4", webAddr+echoPort), "leak")
 	must(t, errors.Join(err, reopened.echo("udp4", webAddr+echoPort, "allowed")))
