@@ -41,7 +41,7 @@ func TestRejectedEventsAreRetried(t *testing.T) {
 		began, wanted := time.Now(), atomic.Bool{}
 		var mu sync.Mutex
 		taken := make(map[string]time.Duration)
-		tries := 0
+		var tries atomic.Int32
 		start := func() (*Manager, func()) {
 			hs := New(Config{Records: Dir(dir), History: twoEventHistory{}, Log: slog.New(slog.DiscardHandler)})
 			hs.open.Transport = statusTransport(func(r *http.Request) int {
@@ -49,7 +49,7 @@ func TestRejectedEventsAreRetried(t *testing.T) {
 				defer mu.Unlock()
 				id := r.Header.Get("Webhook-Id")
 				if id == "event1" {
-					tries++
+					tries.Add(1)
 				}
 				if id == "event1" && !wanted.Load() {
 					return http.StatusNotFound
@@ -82,8 +82,8 @@ func TestRejectedEventsAreRetried(t *testing.T) {
 		hs, stop = start()
 		<-time.After(5 * time.Hour)
 		sent, err := hs.Get(t.Context(), "hook1")
-		if err != nil || len(sent.Deliveries) != 2 || sent.Deliveries[0].State != Waiting || sent.Deliveries[0].TriesLeft < 10 || tries < 10 || tries > 20 {
-			t.Errorf("after 5 hours: %d tries, %+v, %v", tries, sent.Deliveries, err)
+		if n := tries.Load(); err != nil || len(sent.Deliveries) != 2 || sent.Deliveries[0].State != Waiting || sent.Deliveries[0].TriesLeft < 10 || n < 10 || n > 20 {
+			t.Errorf("after 5 hours: %d tries, %+v, %v", n, sent.Deliveries, err)
 		}
 		wanted.Store(true)
 		<-time.After(time.Hour)
