@@ -161,8 +161,8 @@ load-turns: build ## compare this version with the oldest release, and a long-ru
 load-cluster: build ## benchmark cluster operations; takes a few minutes (root, idle host)
 	$(SUDO) env REQUIRE_HOSTS=1 go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/cluster
 
-fuzz: guest ## run every fuzz test for FUZZTIME
-	FUZZTIME=$(FUZZTIME) test/script/fuzz-all
+fuzz: guest ## run every fuzz test for FUZZTIME, or those whose directory or name matches FUZZ
+	FUZZTIME=$(FUZZTIME) test/script/fuzz-all '$(FUZZ)'
 
 .PHONY: vulncheck
 vulncheck: ## report the known vulnerabilities that the binaries can reach; needs vuln.go.dev
