@@ -67,6 +67,8 @@ func shortest(path string) string {
 	switch {
 	case owner == "library" && len(rest) > 1 && !strings.Contains(rest, "/"):
 		return rest
+	case len(path) == 1: // as Parse spells it without the registry
+		return "library/" + path
 	case nested && (owner == "localhost" || strings.Contains(owner, ".")): // it would be read as a registry
 		return dockerHub + "/" + path
 	}

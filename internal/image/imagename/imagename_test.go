@@ -34,7 +34,7 @@ func TestParse(t *testing.T) {
 
 // FuzzParse checks that the canonical name means the same image in the same registry, which receives the project's password.
 func FuzzParse(f *testing.F) {
-	for _, seed := range []string{"python", "docker://docker.io/library/a.b/c:1", "[::1]:5000/app", "DOCKER.io/app", "docker.io/localhost/app"} {
+	for _, seed := range []string{"python", "docker://docker.io/library/a.b/c:1", "[::1]:5000/app", "DOCKER.io/app", "DOCKER.io/a", "docker.io/localhost/app"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
