@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/platformfilter"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/rlimit"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
@@ -61,6 +62,9 @@ func runSentry() (unix.WaitStatus, error) {
 	b.garbage.PutOff()
 	log.SetTarget(&log.MultiEmitter{}) // standard error is for panics
 	_ = time.Local.String()            // loads the time zone before seccomp forbids that
+	if err := platformfilter.Install(); err != nil {
+		return 0, err
+	}
 	reuseKVM()
 	disablePointerAuth()
 	b.watch = memwatch.Install(b.size, b.Numbered)
