@@ -18,6 +18,7 @@ func TestSandboxOnArm64(t *testing.T) {
 	harness.NeedRoot(t)
 	m := emulator.NewOf(t, "arm64", "veth", "tun", "nf_tables", "nft_chain_nat", "nft_masq", "nft_ct", "nft_limit", "nft_connlimit", "nft_reject_inet", "nft_fib_inet", "nf_conntrack",
 		"nf_conntrack_netlink")
+	m.Paced = true
 	root := m.File("root")
 	for _, dir := range []string{"dev", "proc", "sys", "run", "etc", "bin", "tmp", "var/lib", "opt/base/bin", "opt/base/etc"} {
 		emulator.MakeDir(t, filepath.Join(root, dir))

@@ -15,6 +15,7 @@ import (
 func TestInstallUnderSystemd(t *testing.T) {
 	harness.NeedRoot(t)
 	m := emulator.New(t)
+	m.Paced = true
 	root := cleanSystem(t, m, "nfs-common", "nfs-ganesha", "nfs-ganesha-vfs", "dbus", "netbase")
 	for name, content := range map[string]string{
 		"opt/settings.yaml":                "base-sources: dir:/opt/base\npool-min: 0\npool-max: 0\nsandbox-memory: 256MiB\n",

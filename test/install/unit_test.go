@@ -13,14 +13,15 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// vmTimeout is the timeout for the VM, which takes a minute or two on an idle host.
-const vmTimeout = 8 * time.Minute
+// vmTimeout is the timeout for the VM, which takes a few minutes on an idle host.
+const vmTimeout = 15 * time.Minute
 
 // TestThePackageOnACleanMachine boots a minimal Debian system with the package, and lets systemd start its unit. The VM then runs
 // testdata/proof.
 func TestThePackageOnACleanMachine(t *testing.T) {
 	harness.NeedRoot(t)
 	m := emulator.New(t)
+	m.Paced = true
 	root := cleanSystem(t, m)
 	emulator.Output(t, root, "cp", packageFile(t, "*_amd64.deb"), filepath.Join(root, "cloister.deb"))
 	emulator.Output(t, root, "chroot", root, "dpkg", "--install", "/cloister.deb")
