@@ -156,6 +156,7 @@ func (t *Table) putNodeLocked(n *proxyv1.Node, w *snapshot) bool {
 func (t *Table) putRouteLocked(one *proxyv1.Route, w *snapshot) (r types.Route, updated bool) {
 	r = wire.RouteFromWire(one)
 	delete(t.retained, r.ID)
+	delete(t.unconfirmed, r.ID)
 	if one.GetGone() {
 		_, had := t.routes[r.ID]
 		delete(t.routes, r.ID)
@@ -181,10 +182,7 @@ func (t *Table) dropKeptLocked() []types.Route {
 		if n, ok := t.nodes[t.routes[id].Node]; ok && n.Unheard {
 			continue
 		}
-		delete(t.retained, id)
-		delete(t.routes, id)
-		t.notifyLocked(id)
-		dropped = append(dropped, gone(id))
+		dropped = t.dropLocked(dropped, id)
 	}
 	return dropped
 }
@@ -206,10 +204,21 @@ func (t *Table) dropUnnamedLocked(w *snapshot) []types.Route {
 			t.retained[id] = struct{}{}
 			continue
 		}
-		delete(t.routes, id)
-		t.notifyLocked(id)
+		dropped = t.dropLocked(dropped, id)
+	}
+	return dropped
+}
+
+// dropLocked deletes a route that the server's table lacks, and appends it to dropped unless it is unconfirmed. Such a sandbox may have
+// been created after the snapshot, so its open requests continue, and the next one looks it up again.
+func (t *Table) dropLocked(dropped []types.Route, id types.SandboxID) []types.Route {
+	if _, ok := t.unconfirmed[id]; !ok {
 		dropped = append(dropped, gone(id))
 	}
+	delete(t.routes, id)
+	delete(t.retained, id)
+	delete(t.unconfirmed, id)
+	t.notifyLocked(id)
 	return dropped
 }
 

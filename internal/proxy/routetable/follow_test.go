@@ -80,3 +80,39 @@ func TestFollow(t *testing.T) {
 	})
 	close(s)
 }
+
+// A server reuses a snapshot for a second, so the snapshot can lack a sandbox that the proxy has since looked up or resumed. To report
+// that sandbox as deleted would abort its requests.
+func TestSnapshotOlderThanLookup(t *testing.T) {
+	for name, unheard := range map[string]bool{"node has reported": false, "node reports later": true} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			r.known["ifound"], r.known["iconfirmed"] = route("ifound", 1), route("iconfirmed", 1)
+			r.want(t, "iconfirmed", 1)
+			s := r.stream()
+			s <- fullSnapshot(1, route("iconfirmed", 1))
+			close(s)
+
+			s = r.stream()
+			r.want(t, "ifound", 1)
+			if _, err := r.table.Wake(t.Context(), "iwoken"); err != nil {
+				t.Fatal(err)
+			}
+			s <- &proxyv1.WatchResponse{Table: "u", Version: 1, Snapshot: true, Nodes: []*proxyv1.Node{{Id: "aaaaaa", Unheard: unheard}}}
+			s <- &proxyv1.WatchResponse{Table: "u", Version: 2, Nodes: []*proxyv1.Node{{Id: "aaaaaa"}}}
+			s <- &proxyv1.WatchResponse{Table: "u", Version: 3, Routes: []*proxyv1.Route{route("ilast", 1)}}
+			var deleted []types.SandboxID
+			for got := <-r.changed; got.ID != "ilast"; got = <-r.changed {
+				deleted = append(deleted, got.ID)
+			}
+			if diff := cmp.Diff([]types.SandboxID{"iconfirmed"}, deleted); diff != "" {
+				t.Errorf("sandboxes reported as deleted (-want +got):\n%s", diff)
+			}
+
+			r.want(t, "ifound", 1)
+			if _, err := r.table.Route(t.Context(), "iwoken"); !errors.Is(err, errdefs.ErrNotFound) {
+				t.Errorf("route of a sandbox that the server no longer knows: %v; want %v", err, errdefs.ErrNotFound)
+			}
+		})
+	}
+}

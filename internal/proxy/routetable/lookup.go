@@ -164,7 +164,9 @@ func (t *Table) query(ctx context.Context, id types.SandboxID, q *pendingLookup)
 
 // learnLocked stores a route from a response, unless the table has a newer one.
 func (t *Table) learnLocked(r types.Route) {
-	if known, ok := t.routes[r.ID]; ok && known.Generation > r.Generation {
+	if known, ok := t.routes[r.ID]; !ok {
+		t.unconfirmed[r.ID] = struct{}{}
+	} else if known.Generation > r.Generation {
 		return
 	}
 	t.routes[r.ID] = r

@@ -99,6 +99,8 @@ type Table struct {
 	nodes  map[types.NodeID]types.NodeRoute
 	// retained are sandboxes that were missing from a snapshot because their node had not reported to the server yet.
 	retained map[types.SandboxID]struct{}
+	// unconfirmed are sandboxes that are known only from a Lookup or a Wake, which can be newer than the next snapshot.
+	unconfirmed map[types.SandboxID]struct{}
 	// name and version are what the next Watch resumes from.
 	name    string
 	version int64
@@ -122,7 +124,7 @@ func New(cfg Config) (*Table, error) {
 		server: cfg.Server, cfg: cfg, log: cfg.Logger,
 		lookups: rate.NewLimiter(rate.Limit(cfg.LookupsPerSecond), cfg.LookupsPerSecond),
 		routes:  make(map[types.SandboxID]types.Route), nodes: make(map[types.NodeID]types.NodeRoute),
-		retained:   make(map[types.SandboxID]struct{}),
+		retained: make(map[types.SandboxID]struct{}), unconfirmed: make(map[types.SandboxID]struct{}),
 		staleSince: time.Now(),
 		waiting:    make(map[types.SandboxID]*waiters), pending: make(map[types.SandboxID]*pendingLookup),
 		leaving: make(chan chan<- error), prompt: make(chan struct{}, 1),
