@@ -6,9 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -53,168 +51,59 @@ type envelope struct {
 }
 
 // collection is a kind of record under one prefix.
-type collection[T any] struct {
-	client *clientv3.Client
-	prefix string
-	// kind names one record in errors, as in "template".
-	kind string
-}
+//
+// Go compiles its methods again for each T, in every package that imports this one. They therefore only convert values, and leave the
+// work to the functions of table.
+type collection[T any] struct{ table }
 
 func newCollection[T any](client *clientv3.Client, name, kind string) collection[T] {
-	return collection[T]{client: client, prefix: root + name + "/", kind: kind}
+	return collection[T]{table{client: client, prefix: root + name + "/", kind: kind}}
 }
 
-// all returns the plural name of the records, for errors.
-func (c collection[T]) all() string {
-	return strings.ReplaceAll(path.Base(c.prefix), "-", " ")
-}
+func (c collection[T]) encode(value T) (string, error) { return encodeValue(c.table, value) }
 
-func (c collection[T]) key(name string) string { return c.prefix + name }
-
-func (c collection[T]) encode(value T) (string, error) {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return "", fmt.Errorf("encode %s: %w", c.kind, err)
-	}
-	out, err := json.Marshal(envelope{Version: schemaVersion, Data: data})
-	if err != nil {
-		return "", fmt.Errorf("encode %s: %w", c.kind, err)
-	}
-	return string(out), nil
-}
-
-func (c collection[T]) decode(kv *mvccpb.KeyValue) (Record[T], error) {
-	r := Record[T]{Name: strings.TrimPrefix(string(kv.GetKey()), c.prefix), Revision: kv.GetModRevision()}
-	var e envelope
-	if err := json.Unmarshal(kv.GetValue(), &e); err != nil {
-		return r, fmt.Errorf("decode %s %q: %w", c.kind, r.Name, err)
-	}
-	if e.Version < 1 || e.Version > schemaVersion {
-		return r, errdefs.Unsupportedf("%s %q has schema version %d and this build supports up to %d: run a newer cloister",
-			c.kind, r.Name, e.Version, schemaVersion)
-	}
-	if err := json.Unmarshal(e.Data, &r.Value); err != nil {
-		return r, fmt.Errorf("decode %s %q: %w", c.kind, r.Name, err)
-	}
-	return r, nil
+func (c collection[T]) decode(kv *mvccpb.KeyValue) (r Record[T], err error) {
+	r.Revision = kv.GetModRevision()
+	r.Name, err = decodeValue(c.table, kv, &r.Value)
+	return r, err
 }
 
 // get returns one record, or ErrNotFound.
 func (c collection[T]) get(ctx context.Context, name string) (Record[T], error) {
-	ctx, cancel := context.WithTimeout(ctx, opTimeout)
-	defer cancel()
-	resp, err := c.client.Get(ctx, c.key(name))
+	kv, err := readOne(ctx, c.table, name)
 	if err != nil {
-		return Record[T]{}, fmt.Errorf("get %s %q: %w", c.kind, name, mapError(err))
+		return Record[T]{}, err
 	}
-	if len(resp.Kvs) == 0 {
-		return Record[T]{}, errdefs.NotFoundf("%s %q does not exist", c.kind, name)
-	}
-	return c.decode(resp.Kvs[0])
+	return c.decode(kv)
 }
 
 // list returns a consistent snapshot of all records, sorted by name, and its revision.
 func (c collection[T]) list(ctx context.Context) ([]Record[T], int64, error) {
 	out := []Record[T]{}
-	from, end, rev := c.prefix, clientv3.GetPrefixRangeEnd(c.prefix), int64(0)
-	for {
-		kvs, more, at, err := c.page(ctx, from, end, rev)
-		if err != nil {
-			return nil, 0, err
-		}
-		rev = at
-		for _, kv := range kvs {
-			r, err := c.decode(kv)
-			if err != nil {
-				return nil, 0, err
-			}
-			out = append(out, r)
-		}
-		if !more || len(kvs) == 0 {
-			return out, rev, nil
-		}
-		from = string(kvs[len(kvs)-1].GetKey()) + "\x00"
-	}
-}
-
-// page reads one page of [from, end) at revision rev, or at the newest if rev is 0.
-//
-//nolint:revive // a result struct for one caller would be less clear
-func (c collection[T]) page(ctx context.Context, from, end string, rev int64) ([]*mvccpb.KeyValue, bool, int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, opTimeout)
-	defer cancel()
-	resp, err := c.client.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(pageSize), clientv3.WithRev(rev))
+	rev, err := readAll(ctx, c.table, func(kv *mvccpb.KeyValue) error {
+		r, err := c.decode(kv)
+		out = append(out, r)
+		return err
+	})
 	if err != nil {
-		return nil, false, 0, fmt.Errorf("list %s: %w", c.all(), mapError(err))
+		return nil, 0, err
 	}
-	if rev == 0 {
-		rev = resp.Header.GetRevision()
-	}
-	return resp.Kvs, resp.More, rev, nil
+	return out, rev, nil
 }
 
 // put writes a record unconditionally and returns its revision.
 func (c collection[T]) put(ctx context.Context, name string, value T) (int64, error) {
-	text, err := c.encode(value)
-	if err != nil {
-		return 0, err
-	}
-	ok, rev, err := commit(ctx, c.client, nil, []clientv3.Op{clientv3.OpPut(c.key(name), text)})
-	if err != nil || !ok {
-		return 0, fmt.Errorf("put %s %q: %w", c.kind, name, err)
-	}
-	return rev, nil
+	return putValue(ctx, c.table, name, value)
 }
 
 // create writes a new record. Errors: ErrConflict if it exists.
 func (c collection[T]) create(ctx context.Context, name string, value T) (int64, error) {
-	text, err := c.encode(value)
-	if err != nil {
-		return 0, err
-	}
-	ok, rev, err := commit(ctx, c.client, []clientv3.Cmp{absent(c.key(name))},
-		[]clientv3.Op{clientv3.OpPut(c.key(name), text)})
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("create %s %q: %w", c.kind, name, err)
-	case !ok:
-		return 0, errdefs.Conflictf("%s %q already exists", c.kind, name)
-	}
-	return rev, nil
+	return createValue(ctx, c.table, name, value)
 }
 
 // swap replaces a record if it is still at old's revision. Errors: ErrConflict.
 func (c collection[T]) swap(ctx context.Context, old Record[T], value T) (int64, error) {
-	text, err := c.encode(value)
-	if err != nil {
-		return 0, err
-	}
-	ok, rev, err := commit(ctx, c.client, []clientv3.Cmp{unchanged(c.key(old.Name), old.Revision)},
-		[]clientv3.Op{clientv3.OpPut(c.key(old.Name), text)})
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("replace %s %q: %w", c.kind, old.Name, err)
-	case !ok:
-		return 0, c.changed(old.Name)
-	}
-	return rev, nil
-}
-
-// remove deletes a record. Errors: ErrNotFound.
-func (c collection[T]) remove(ctx context.Context, name string) (int64, error) {
-	ok, rev, err := commit(ctx, c.client, []clientv3.Cmp{present(c.key(name))},
-		[]clientv3.Op{clientv3.OpDelete(c.key(name))})
-	switch {
-	case err != nil:
-		return 0, fmt.Errorf("delete %s %q: %w", c.kind, name, err)
-	case !ok:
-		return 0, errdefs.NotFoundf("%s %q does not exist", c.kind, name)
-	}
-	return rev, nil
-}
-
-func (c collection[T]) changed(name string) error {
-	return errdefs.Conflictf("%s %q was changed or deleted concurrently; read it again and retry", c.kind, name)
+	return swapValue(ctx, c.table, old.Name, old.Revision, value)
 }
 
 func absent(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), "=", 0) }

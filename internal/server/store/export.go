@@ -25,11 +25,11 @@ type Entry struct {
 // Export returns all records at one revision, sorted by key, as those of a single server. It omits leased records, which describe running
 // processes.
 func (s *Store) Export(ctx context.Context) ([]Entry, error) {
-	all := collection[struct{}]{client: s.client, prefix: root + "records"}
+	all := table{client: s.client, prefix: root + "records"}
 	var out []Entry
 	from, end, rev := root, clientv3.GetPrefixRangeEnd(root), int64(0)
 	for {
-		kvs, more, at, err := all.page(ctx, from, end, rev)
+		kvs, more, at, err := readPage(ctx, all, from, end, rev)
 		if err != nil {
 			return nil, err
 		}

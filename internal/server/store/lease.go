@@ -70,7 +70,7 @@ func (mr *MemberRecords) Presences(ctx context.Context) ([]Presence, error) {
 
 // WatchPresences sends presence changes to w until ctx is done.
 func (mr *MemberRecords) WatchPresences(ctx context.Context, w Watcher[Presence]) error {
-	return mr.presences().watch(ctx, w)
+	return watch(ctx, mr.presences(), w)
 }
 
 // leasedRecord maintains one record under its own lease.

@@ -377,7 +377,7 @@ func (mr *MemberRecords) followMembers(ctx context.Context) error {
 	tick := time.NewTicker(pruneEvery)
 	defer tick.Stop()
 	watched := make(chan error, 1)
-	go func() { watched <- mr.members().watch(ctx, mr.revocations.watcher()) }()
+	go func() { watched <- watch(ctx, mr.members(), mr.revocations.watcher()) }()
 	for {
 		select {
 		case err := <-watched:

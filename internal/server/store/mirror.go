@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -47,9 +46,11 @@ func (m *mirror[T]) find(want func(*T) bool) (T, bool) {
 // all returns every record, in order of name.
 func (m *mirror[T]) all() []Record[T] {
 	m.mu.RLock()
-	out := slices.Collect(maps.Values(m.records))
-	m.mu.RUnlock()
-	slices.SortFunc(out, func(a, b Record[T]) int { return cmp.Compare(a.Name, b.Name) })
+	defer m.mu.RUnlock()
+	var out []Record[T]
+	for _, name := range slices.Sorted(maps.Keys(m.records)) {
+		out = append(out, m.records[name])
+	}
 	return out
 }
 

@@ -283,7 +283,7 @@ func (l localReads) Get(ctx context.Context, key string, opts ...clientv3.OpOpti
 func (p *Peer) Run(ctx context.Context) error {
 	s := p.Local
 	g, inner := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.members().watch(inner, s.revocations.watcher()) })
+	g.Go(func() error { return watch(inner, s.members(), s.revocations.watcher()) })
 	g.Go(func() error { return s.watchSize(inner) })
 	g.Go(func() error {
 		select {

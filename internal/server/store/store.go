@@ -174,13 +174,13 @@ func newStore(cfg Config, e *embed.Etcd, seal sealer) *Store {
 // is done, and an error if etcd stops.
 func (s *Store) Run(ctx context.Context) error {
 	g, inner := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.keys.watch(inner, s.cache.watcher()) })
-	g.Go(func() error { return s.users.watch(inner, s.mirror.watcher()) })
-	g.Go(func() error { return s.volumes.watch(inner, s.volumeCache.watcher()) })
-	g.Go(func() error { return s.networks.watch(inner, s.networkCache.watcher()) })
-	g.Go(func() error { return s.vms.records.watch(inner, s.vms.cache.watcher()) })
-	g.Go(func() error { return s.images.records.watch(inner, s.images.cache.watcher()) })
-	g.Go(func() error { return s.workshops.records.watch(inner, s.workshops.cache.watcher()) })
+	g.Go(func() error { return watch(inner, s.keys, s.cache.watcher()) })
+	g.Go(func() error { return watch(inner, s.users, s.mirror.watcher()) })
+	g.Go(func() error { return watch(inner, s.volumes, s.volumeCache.watcher()) })
+	g.Go(func() error { return watch(inner, s.networks, s.networkCache.watcher()) })
+	g.Go(func() error { return watch(inner, s.vms.records, s.vms.cache.watcher()) })
+	g.Go(func() error { return watch(inner, s.images.records, s.images.cache.watcher()) })
+	g.Go(func() error { return watch(inner, s.workshops.records, s.workshops.cache.watcher()) })
 	g.Go(func() error { return s.followMembers(inner) })
 	if s.lock != nil { // otherwise the Peer does
 		g.Go(func() error { return s.watchSize(inner) })

@@ -358,7 +358,7 @@ func TestWatch(t *testing.T) {
 	}
 	seen, done := make(chan string, 16), make(chan error, 1)
 	go func() {
-		done <- s.nodes.watch(ctx, Watcher[types.Node]{
+		done <- watch(ctx, s.nodes, Watcher[types.Node]{
 			Reset:  func(rs []Record[types.Node], _ int64) { seen <- fmt.Sprintf("reset %d", len(rs)) },
 			Put:    func(r Record[types.Node]) { seen <- "put " + r.Name },
 			Delete: func(name string, _ int64) { seen <- "delete " + name },
@@ -397,7 +397,7 @@ func TestFollowAfterCompaction(t *testing.T) {
 	if _, err := s.client.Compact(ctx, s.Status().Revision); err != nil {
 		t.Fatal(err)
 	}
-	err := s.nodes.follow(ctx, 1, Watcher[types.Node]{Put: func(Record[types.Node]) {}})
+	err := follow(ctx, s.nodes, 1, Watcher[types.Node]{Put: func(Record[types.Node]) {}})
 	if !errors.Is(err, errCompacted()) {
 		t.Errorf("follow from a compacted revision: %v", err)
 	}
@@ -407,7 +407,7 @@ func TestWatchEndsWithStore(t *testing.T) {
 	s := open(t, t.TempDir())
 	started, done := make(chan struct{}), make(chan error, 1)
 	go func() {
-		done <- s.nodes.watch(context.Background(), Watcher[types.Node]{
+		done <- watch(context.Background(), s.nodes, Watcher[types.Node]{
 			Reset: func([]Record[types.Node], int64) { close(started) },
 		})
 	}()

@@ -44,7 +44,7 @@ func (p *Peer) WatchLeader(ctx context.Context, f func(Leader)) error {
 		r.Value.Term = types.Term{Era: era, Revision: r.Revision}
 		f(r.Value)
 	}
-	return p.Local.leaders().watch(ctx, Watcher[Leader]{Put: put, Delete: func(string, int64) {}, Reset: func(all []Record[Leader], _ int64) {
+	return watch(ctx, p.Local.leaders(), Watcher[Leader]{Put: put, Delete: func(string, int64) {}, Reset: func(all []Record[Leader], _ int64) {
 		for _, r := range all {
 			put(r)
 		}

@@ -27,18 +27,18 @@ type Watcher[T any] struct {
 }
 
 // watch sends changes to w until ctx is done. It returns ctx's error, or ErrUnavailable once the store is closed.
-func (c collection[T]) watch(ctx context.Context, w Watcher[T]) error {
+func watch[T any](ctx context.Context, c collection[T], w Watcher[T]) error {
 	for {
 		records, rev, err := c.list(ctx)
 		if err == nil {
 			w.Reset(records, rev)
-			err = c.follow(ctx, rev, w)
+			err = follow(ctx, c, rev, w)
 		}
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case c.client.Ctx().Err() != nil:
-			return errdefs.Unavailablef("watch %s: the store is closed", c.all())
+			return errdefs.Unavailablef("watch %s: the store is closed", pluralOf(c.table))
 		case errors.Is(err, rpctypes.ErrCompacted):
 			continue // the changes since rev were compacted, so list again
 		}
@@ -51,15 +51,15 @@ func (c collection[T]) watch(ctx context.Context, w Watcher[T]) error {
 }
 
 // follow sends the changes after rev to w, and returns the error that ended the watch.
-func (c collection[T]) follow(ctx context.Context, rev int64, w Watcher[T]) error {
+func follow[T any](ctx context.Context, c collection[T], rev int64, w Watcher[T]) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for resp := range c.client.Watch(ctx, c.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev+1)) {
 		if err := resp.Err(); err != nil {
-			return fmt.Errorf("watch %s: %w", c.all(), err)
+			return fmt.Errorf("watch %s: %w", pluralOf(c.table), err)
 		}
 		for _, ev := range resp.Events {
-			if err := c.deliver(ev, w); err != nil {
+			if err := deliver(c, ev, w); err != nil {
 				return err
 			}
 		}
@@ -67,7 +67,7 @@ func (c collection[T]) follow(ctx context.Context, rev int64, w Watcher[T]) erro
 	return ctx.Err()
 }
 
-func (c collection[T]) deliver(ev *clientv3.Event, w Watcher[T]) error {
+func deliver[T any](c collection[T], ev *clientv3.Event, w Watcher[T]) error {
 	if ev.Type == mvccpb.Event_DELETE {
 		w.Delete(string(ev.Kv.GetKey()[len(c.prefix):]), ev.Kv.GetModRevision())
 		return nil
