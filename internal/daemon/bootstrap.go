@@ -102,6 +102,9 @@ func (d bootstrap) reportReady(ctx context.Context, r *Ready) {
 	if d.server != nil {
 		d.inviteFirstUser(ctx, r)
 	}
+	if d.addsTools.Load() {
+		r.AddingToolsTo = d.cfg.DefaultTemplate
+	}
 	if d.node != nil {
 		r.Problems = d.node.host.check(ctx)
 	}
@@ -256,6 +259,7 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 		return fmt.Errorf("prepare template %s: %w", spec.Name, err)
 	}
 	if build.State == types.BuildReady {
+		d.resumeBaseTools(ctx, manager)
 		return nil
 	}
 	for offset := int32(0); ; {
@@ -282,7 +286,21 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 
 // addBaseTools starts a second build of the default template. Sandboxes use the first until it is ready.
 func (d *daemon) addBaseTools(ctx context.Context, manager *templates.Manager) {
-	if _, _, err := manager.AddTools(ctx, d.cfg.DefaultTemplate, templates.InstallSpec{}); err != nil {
+	_, _, err := manager.AddTools(ctx, d.cfg.DefaultTemplate, templates.InstallSpec{})
+	d.reportBaseTools(ctx, err == nil, err)
+}
+
+// resumeBaseTools repeats that build if it has not succeeded. A new user often restarts the daemon while it runs.
+func (d *daemon) resumeBaseTools(ctx context.Context, manager *templates.Manager) {
+	if d.cfg.BaseTools {
+		building, err := manager.ResumeTools(ctx, d.cfg.DefaultTemplate)
+		d.reportBaseTools(ctx, building, err)
+	}
+}
+
+func (d *daemon) reportBaseTools(ctx context.Context, building bool, err error) {
+	d.addsTools.Store(building)
+	if err != nil {
 		d.log.WarnContext(ctx, "cannot add Node.js and compilers to the default template; run `cloister template install base`", slog.Any("err", err))
 	}
 }

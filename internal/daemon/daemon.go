@@ -106,6 +106,8 @@ type daemon struct {
 	reload    func() (*config.Config, error)
 	startedAt time.Time
 	ready     atomic.Bool
+	// addsTools is set if this start has begun or found the build that adds tools to the default template.
+	addsTools atomic.Bool
 	// stopping is set once the daemon is shutting down.
 	stopping atomic.Bool
 	// hostStops is set if the daemon stops because its host does.

@@ -19,3 +19,13 @@ func TestBannerListsProblems(t *testing.T) {
 		}
 	}
 }
+
+func TestBannerReportsUnfinishedTemplate(t *testing.T) {
+	for template, want := range map[string]bool{"base": true, "": false} {
+		var out strings.Builder
+		(commands{&command.App{Out: &out}}).banner(&daemon.Ready{Sandbox: "i1", AddingToolsTo: template})
+		if got := out.String(); strings.Contains(got, "is still getting Node.js") != want {
+			t.Errorf("template %q:\n%s", template, got)
+		}
+	}
+}

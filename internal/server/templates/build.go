@@ -30,6 +30,8 @@ type BuildSpec struct {
 	// Engine runs its sandboxes. Empty leaves the template's setting unchanged.
 	Engine string
 	Recipe
+
+	addsTools bool
 }
 
 // Recipe is what a template is built from: either Sources or FromTemplate, and steps on top.
@@ -136,7 +138,7 @@ func (c *Manager) AnnounceBuild(ctx context.Context, spec BuildSpec) (types.Temp
 		return types.Template{}, types.Build{}, err
 	}
 	b := types.Build{
-		ID: NewBuildID(), State: types.BuildWaiting, Tags: tags, CreatedAt: time.Now().UTC(), Resources: spec.Resources,
+		ID: NewBuildID(), State: types.BuildWaiting, Tags: tags, CreatedAt: time.Now().UTC(), Resources: spec.Resources, AddsTools: spec.addsTools,
 	}
 	for {
 		t, err := c.announce(ctx, name, b)

@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/templates/builtin"
 )
 
@@ -161,5 +162,26 @@ func (c *Manager) AddTools(ctx context.Context, name string, spec InstallSpec) (
 	if spec.Force && name == DefaultTemplate && c.hasOldBase(ctx) {
 		r.FromTemplate, r.Sources = "", []string{builtin.Source}
 	}
-	return c.BuildTemplate(asCluster(ctx), BuildSpec{Name: name, Resources: spec.Resources, Recipe: r})
+	return c.BuildTemplate(asCluster(ctx), BuildSpec{Name: name, Resources: spec.Resources, Recipe: r, addsTools: true})
+}
+
+// ResumeTools calls AddTools again if that was the template's last build, and it failed or was interrupted. It reports whether such a build
+// is now running. Errors: those of AddTools.
+func (c *Manager) ResumeTools(ctx context.Context, name string) (building bool, err error) {
+	t, _, err := c.Resolve(ctx, name)
+	b, _ := t.Newest()
+	if err != nil || !b.AddsTools || b.State == types.BuildReady {
+		return false, err
+	}
+	if b.State != types.BuildFailed {
+		if c.Builds.get(b.ID).preparing() {
+			return true, nil
+		}
+		if _, err := c.queryNodes(ctx, &agentv1.GetBuildRequest{BuildId: b.ID, Limit: 1}); !errors.Is(err, errdefs.ErrNotFound) {
+			return true, nil
+		}
+		c.abandonBuild(ctx, t.ID, b.ID, errBuildLost)
+	}
+	_, _, err = c.AddTools(ctx, name, InstallSpec{Resources: b.Resources})
+	return err == nil, err
 }

@@ -125,3 +125,32 @@ func TestOwnTemplateExtendsItsNamesake(t *testing.T) {
 	}
 	wantBuild("after the build", own.ID)
 }
+
+func TestResumeTools(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	want := func(when string, building, another bool) {
+		t.Helper()
+		before := newest(t, c, "base").ID
+		got, err := c.Templates.ResumeTools(t.Context(), "base")
+		if started := newest(t, c, "base").ID != before; err != nil || got != building || started != another {
+			t.Fatalf("%s: building %t, new build %t, %v; want %t, %t", when, got, started, err, building, another)
+		}
+	}
+	finish := func(failure string) {
+		t.Helper()
+		id := newest(t, c, "base").ID
+		c.Node.FinishBuild(id, "sha256:d", failure)
+		if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want("never started", false, false)
+	if _, _, err := c.Templates.AddTools(t.Context(), "base", templates.InstallSpec{}); err != nil {
+		t.Fatal(err)
+	}
+	want("running", true, false)
+	finish("the node is shutting down")
+	want("interrupted", true, true)
+	finish("")
+	want("ready", false, false)
+}
