@@ -73,6 +73,9 @@ func (d *daemon) buildSingleServer(ctx context.Context) error {
 		return fmt.Errorf("open store: %w", err)
 	}
 	d.closers = append(d.closers, st.Close)
+	if err := checkBucketSentry(ctx, st); err != nil {
+		return err
+	}
 	files, err := d.openServerFiles(ctx, st, false)
 	if err != nil {
 		return err
@@ -146,7 +149,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 	policy, policyErr := d.cfg.SchedulerPolicy()
 	grants, grantsErr := d.cfg.Grants()
 	classes, classesErr := d.cfg.Classes()
-	sentries, sentriesErr := trustedSentries(ctx, st)
+	sentries, sentriesErr := d.trustedSentries(ctx, st)
 	format, err := st.Format(ctx)
 	if err = errors.Join(policyErr, grantsErr, classesErr, sentriesErr, err); err != nil {
 		return server.Config{}, err

@@ -14,10 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
 	"github.com/cloister-dev/cloister/internal/installer/host"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -103,6 +105,7 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.C
 	if err != nil {
 		return err
 	}
+	bc.warnOfFirstSentry(r.FirstGVisorInBucket)
 	last, err := config.AddStartFlags(dir, f.settings())
 	if err == nil && a.Manifest.Service {
 		bc.installService(ctx, dir, r.DataDir)
@@ -125,6 +128,13 @@ func (bc commands) restore(ctx context.Context, a *backup.Archive, cfg *config.C
 	}
 	_, _ = fmt.Fprintln(bc.Err, revokeAgain+"\nWhen the nodes have reconnected, run `cloister restore finish`.")
 	return nil
+}
+
+// warnOfFirstSentry is for checkpoints that no node may have, so that none rejects a binary without their sentry.
+func (bc commands) warnOfFirstSentry(inBucket int) {
+	if inBucket > 0 && sentry.FirstDigest() == "" {
+		_, _ = fmt.Fprintf(bc.Err, "warning: the bucket has %d checkpoints of 0.1 to 0.3, and this binary lacks their sentry: on the nodes, %s\n", inBucket, types.FirstSentryRemedy)
+	}
 }
 
 // installService enables the main unit, which the next start then uses. A failure does not prevent the start.

@@ -8,6 +8,9 @@ import (
 // FirstGVisor is the gVisor version of releases 0.1 and 0.2, whose records name none. It does not change when gVisor is updated.
 const FirstGVisor = "v0.0.0-20260905035102-160fafc42237"
 
+// FirstSentryRemedy says how to get a binary that can load the checkpoints of FirstGVisor.
+const FirstSentryRemedy = "use the binary of a package or a release, or one from `make build` in a full clone"
+
 // OlderGVisor reports whether gVisor version a is older than b. gVisor has only pseudo-versions, which sort by the commit time in them.
 func OlderGVisor(a, b string) bool {
 	const pseudo = "v0.0.0-"

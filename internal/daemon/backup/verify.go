@@ -30,6 +30,9 @@ type Contents struct {
 	// AuditProblems is the number of places where the audit log contradicts its hash chain.
 	AuditProblems int `json:"audit_problems"`
 
+	// FirstGVisorInBucket is the number of checkpoints in the bucket that need the sentry for 0.1 to 0.3.
+	FirstGVisorInBucket int `json:"-"`
+
 	// missing maps the file names of MissingImages to their image names.
 	missing map[string][]string
 }
@@ -97,6 +100,8 @@ func (c *Contents) count(ctx context.Context, st *store.Store, imageFiles map[st
 	members, membersErr := st.Members(ctx)
 	templates, templatesErr := st.Templates(ctx)
 	id, idErr := st.ClusterID(ctx)
+	old, oldErr := st.CountFirstGVisorInBucket(ctx)
+	c.FirstGVisorInBucket = old
 	c.Keys, c.Members, c.Templates, c.ClusterID = len(keys), len(members), len(templates), id
 	c.Servers, c.Volumes, c.VMs = max(1, c.Servers), len(st.Volumes()), len(st.VMs()) // a tar archive has no manifest
 	for _, im := range st.DiskImages() {
@@ -104,7 +109,7 @@ func (c *Contents) count(ctx context.Context, st *store.Store, imageFiles map[st
 			c.MissingImages, c.missing[file] = append(c.MissingImages, name), append(c.missing[file], name)
 		}
 	}
-	return errors.Join(keysErr, membersErr, templatesErr, idErr)
+	return errors.Join(keysErr, membersErr, templatesErr, idErr, oldErr)
 }
 
 // checkLogs checks the history and the audit log.

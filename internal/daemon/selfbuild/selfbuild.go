@@ -6,8 +6,10 @@ package selfbuild
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,15 +29,36 @@ const (
 
 const module = "github.com/cloister-dev/cloister"
 
-// Build returns the path of a binary in dir, and builds it if it does not exist. It returns ErrUnsupported with an alternative if it
-// cannot.
-func Build(ctx context.Context, dir, name string) (string, error) {
+// Build returns the path of a binary in dir. Unless this build of Cloister has already built it, Build calls starting and builds it.
+// It returns ErrUnsupported with an alternative if it cannot.
+func Build(ctx context.Context, dir, name string, starting func()) (string, error) {
+	path, err := pathOf(dir, name, "/proc/self/exe")
+	if err != nil {
+		return "", fmt.Errorf("build %s: %w", name, err)
+	}
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
 	_, file, _, _ := runtime.Caller(0)
 	source, err := sourceOf(file)
 	if err != nil {
 		return "", err
 	}
-	return build(ctx, source, dir, name)
+	starting()
+	return path, build(ctx, source, name, path)
+}
+
+// pathOf names a binary after the executable that builds it. The start of that file contains Go's build ID, which covers all its source.
+func pathOf(dir, name, executable string) (string, error) {
+	f, err := os.Open(executable) //nolint:gosec // this binary
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = f.Close() }() // read-only
+	const headBytes = 64 << 10
+	head, err := io.ReadAll(io.LimitReader(f, headBytes))
+	sum := sha256.Sum256(head)
+	return filepath.Join(dir, fmt.Sprintf("%s-built-%x", name, sum[:8])), err
 }
 
 // source locates the module and its module cache. cache is empty if the go command's default applies.
@@ -60,17 +83,14 @@ func remedy(err error) error {
 		"install it with `CGO_ENABLED=0 go install %s/cmd/cloister@latest`, or from a package", err, module)
 }
 
-func build(ctx context.Context, from source, dir, name string) (string, error) {
-	path := filepath.Join(dir, name+"-"+filepath.Base(from.root))
-	if _, err := os.Stat(path); err == nil {
-		return path, nil
-	}
+func build(ctx context.Context, from source, name, path string) error {
+	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o711); err != nil { //nolint:gosec // the sentry executes it as an unprivileged user
-		return "", fmt.Errorf("build %s: %w", name, err)
+		return fmt.Errorf("build %s: %w", name, err)
 	}
 	work, err := os.MkdirTemp(dir, "build-")
 	if err != nil {
-		return "", fmt.Errorf("build %s: %w", name, err)
+		return fmt.Errorf("build %s: %w", name, err)
 	}
 	defer func() { _ = os.RemoveAll(work) }() // a temporary directory
 	made := filepath.Join(work, name)
@@ -86,12 +106,23 @@ func build(ctx context.Context, from source, dir, name string) (string, error) {
 		cmd.Env = append(cmd.Env, "GOCACHE="+filepath.Join(work, "cache"))
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", remedy(fmt.Errorf("go build: %w: %s", err, strings.TrimSpace(string(out))))
+		return remedy(fmt.Errorf("go build: %w: %s", err, strings.TrimSpace(string(out))))
 	}
 	if err := errors.Join(os.Chmod(made, 0o755), durable.Move(made, path)); err != nil { //nolint:gosec // an executable
-		return "", fmt.Errorf("build %s: %w", name, err)
+		return fmt.Errorf("build %s: %w", name, err)
 	}
-	return path, nil
+	removeEarlier(name, path)
+	return nil
+}
+
+// removeEarlier deletes what other builds of Cloister have built. Sentries stay: their store knows which ones checkpoints need.
+func removeEarlier(name, path string) {
+	entries, _ := os.ReadDir(filepath.Dir(path)) // the files only waste space
+	for _, e := range entries {
+		if name != Sentry && strings.HasPrefix(e.Name(), name+"-") && e.Name() != filepath.Base(path) {
+			_ = os.Remove(filepath.Join(filepath.Dir(path), e.Name())) // likewise
+		}
+	}
 }
 
 // goCommand returns the go command that built this binary, which may not be in sudo's PATH.

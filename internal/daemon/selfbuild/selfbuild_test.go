@@ -26,22 +26,44 @@ func TestBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	path, err := build(t.Context(), from, dir, Guest)
+	path, err := pathOf(dir, Guest, "/proc/self/exe")
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, Guest+"-earlier"), nil, 0o600), build(t.Context(), from, Guest, path)); err != nil {
 		t.Fatal(err)
 	}
 	made, err := os.Stat(path)
 	if err != nil || made.Mode().Perm() != 0o755 {
 		t.Fatalf("%v, %v", made, err)
 	}
-	if again, err := build(t.Context(), source{root: root, cache: "/nowhere"}, dir, Guest); again != path || err != nil {
+	if again, err := Build(t.Context(), dir, Guest, func() { t.Error("a second build started") }); again != path || err != nil {
 		t.Errorf("built again: %s, %v", again, err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
 		t.Errorf("files in the output directory: %v, %v; want only the binary", left, err)
 	}
-	if _, err := build(t.Context(), from, dir, "nothing"); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "CGO_ENABLED=0 go install") {
+	if err := build(t.Context(), from, "nothing", filepath.Join(dir, "nothing")); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "CGO_ENABLED=0 go install") {
 		t.Errorf("failed build: %v; want an unsupported error with a remedy", err)
+	}
+}
+
+// A checkout that is changed and built again has the same directory, but must not get the earlier binaries.
+func TestEachBuildHasItsOwnBinaries(t *testing.T) {
+	executable := filepath.Join(t.TempDir(), "cloister")
+	paths := map[string]bool{}
+	for _, buildID := range []string{"first", "second", "first"} {
+		if err := os.WriteFile(executable, []byte(buildID), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		path, err := pathOf("/bin", Sentry, executable)
+		if err != nil {
+			t.Fatal(err)
+		}
+		paths[path] = true
+	}
+	if len(paths) != 2 {
+		t.Errorf("paths of two builds: %v", paths)
 	}
 }
 

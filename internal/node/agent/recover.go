@@ -45,6 +45,9 @@ func (a *Agent) Recover(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("recover sandboxes: list guests: %w", err)
 	}
+	if err := a.guests.checkFirstSentry(ctx, recs, guests); err != nil {
+		return err
+	}
 	unknown := map[types.SandboxID]engine.Guest{}
 	for _, g := range guests {
 		unknown[g.ID] = g

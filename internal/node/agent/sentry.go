@@ -6,9 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 )
 
@@ -69,6 +71,40 @@ func (gs *guests) needsSentry(version string) bool {
 		needed, err := gs.checkpointVersion(m.ID)
 		return needed == version || err != nil && !isNotFound(err)
 	})
+}
+
+// checkFirstSentry returns ErrConflict if sandboxes or checkpoints of the node need a sentry of types.FirstGVisor, and neither this binary
+// nor the node has one. Otherwise the sentry is then in the node's directory, where later binaries and backups find it.
+func (gs *guests) checkFirstSentry(ctx context.Context, records []journal.Record, guests []engine.Guest) error {
+	if gs.sentries == nil {
+		return nil
+	}
+	var users []string
+	for _, g := range guests {
+		if !g.Running || gs.guestVersion(g.ID) != types.FirstGVisor {
+			continue
+		}
+		if slices.ContainsFunc(records, func(r journal.Record) bool { return r.ID == g.ID && !r.Warm && r.BuildID == "" }) {
+			users = append(users, "sandbox "+string(g.ID))
+		}
+	}
+	for _, m := range gs.saves.List() {
+		if version, _ := gs.checkpointVersion(m.ID); version == types.FirstGVisor { // no sentry loads an unreadable one
+			users = append(users, "checkpoint "+m.ID)
+		}
+	}
+	if len(users) == 0 {
+		return nil
+	}
+	_, err := gs.sentries.Path(types.FirstGVisor)
+	if isNotFound(err) {
+		return errdefs.Conflictf("this binary lacks the sentry for checkpoints of 0.1 to 0.3, which this node needs for %s (%d in all): %s; "+
+			"until then, the previous version still runs them", users[0], len(users), types.FirstSentryRemedy)
+	}
+	if err != nil { // such as a full disk; a resume tries again
+		gs.log.WarnContext(ctx, "older sentry not unpacked", slog.Any("err", err))
+	}
+	return nil
 }
 
 // sweepSentries deletes unused sentry binaries until ctx is done.

@@ -147,6 +147,46 @@ func TestSentryIsKeptWhileNeeded(t *testing.T) {
 	})
 }
 
+func TestNodeRejectsBinaryWithoutNeededSentry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newTestHost(t)
+		m.cfg.WarmMin, m.cfg.WarmMax = 1, 1
+		restart := func(n *node, version string, hasFirst bool) (*node, error) {
+			n.down()
+			e := m.withVersion(version)
+			if !hasFirst {
+				m.check(os.RemoveAll(filepath.Join(e.dir, types.FirstGVisor)))
+			}
+			n = m.load()
+			err := n.Recover(t.Context())
+			n.run()
+			return n, err
+		}
+		wantRejected := func(n *node, need string) *node {
+			t.Helper()
+			n, err := restart(n, "b", false)
+			if !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), need) {
+				t.Fatalf("got %v, want ErrConflict that names %q", err, need)
+			}
+			n, err = restart(n, types.FirstGVisor, true)
+			m.check(err)
+			return n
+		}
+		m.withVersion(types.FirstGVisor)
+		n := m.boot()
+		id := n.create(func(r *agentv1.CreateRequest) { r.Timeout = nil })
+		n = wantRejected(n, "sandbox "+string(id))
+		m.check(n.pauseIt(id, kindMemory))
+		n = wantRejected(n, "checkpoint ")
+		n, err := restart(n, "b", true)
+		m.check(err)
+		_, err = n.resumeIt(id)
+		m.check(errors.Join(err, n.pauseIt(id, kindFiles)))
+		_, err = restart(n, "b", false)
+		m.check(err)
+	})
+}
+
 func TestUpgradeReplacesWarmSandboxes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newTestHost(t)

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math"
@@ -16,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
@@ -56,6 +58,9 @@ func (t *Transfers) Sentry(ctx context.Context, version string, from Sources) (m
 			})
 			return n, err
 		})
+		if isNotFound(err) && version == types.FirstGVisor { // 0.1 and 0.2 send none
+			err = fmt.Errorf("%w; on this node, %s", err, types.FirstSentryRemedy)
+		}
 		if isNotFound(err) { // callers would conclude that the checkpoint is gone
 			return moved, errdefs.Unavailablef("%v", err)
 		}

@@ -47,6 +47,12 @@ func Font() string {
 	return strings.TrimSuffix(strings.TrimPrefix(found[0], "dist/pages/"), ".gz")
 }
 
+// Embedded reports whether this binary has the console's pages.
+func Embedded() bool {
+	_, err := fs.Stat(dist, "dist/pages/index.html.gz")
+	return err == nil
+}
+
 // Handler serves everything below Root.
 func Handler() http.Handler {
 	pages, err := fs.Sub(dist, "dist/pages")

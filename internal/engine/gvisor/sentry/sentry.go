@@ -56,7 +56,12 @@ func Digest() (string, error) {
 	if digest := embeddedDigest(embedded); digest != "" {
 		return digest, nil
 	}
-	f, err := os.Open(self)
+	return DigestOf(self)
+}
+
+// DigestOf returns the SHA-256 digest, in hex, of a sentry's file.
+func DigestOf(path string) (string, error) {
+	f, err := os.Open(path) //nolint:gosec // the caller's binary
 	if err != nil {
 		return "", fmt.Errorf("hash sentry: %w", err)
 	}
@@ -67,6 +72,9 @@ func Digest() (string, error) {
 	}
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
+
+// Embedded reports whether this binary embeds the sentry of this release.
+func Embedded() bool { return embeddedDigest(embedded) != "" }
 
 // Install writes the embedded sentry into dir unless it exists. It returns the path, or "" if no sentry is embedded.
 func Install(dir string) (string, error) {

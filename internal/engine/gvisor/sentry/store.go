@@ -21,7 +21,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-const gvisorModule = "gvisor.dev/gvisor"
+const (
+	gvisorModule  = "gvisor.dev/gvisor"
+	mappedPackage = "/internal/engine/gvisor/mapped."
+)
 
 // Store is the directory of a node's sentry binaries: the current one, and one for each other gVisor version that is still needed.
 //
@@ -31,6 +34,8 @@ type Store struct {
 	dir, current string
 	// unpacking is held while the embedded sentry of types.FirstGVisor is written.
 	unpacking sync.Mutex
+	// obsolete caches isObsolete, by path. A binary's content never changes.
+	obsolete sync.Map
 
 	mu      sync.Mutex
 	trusted []string
@@ -44,9 +49,11 @@ func NewStore(dir, current string) *Store { return &Store{dir: dir, current: cur
 type binary struct {
 	path, version string
 	added         time.Time
+	// obsolete means that the daemon cannot start this sentry.
+	obsolete bool
 }
 
-// list returns the binaries, the preferred ones first: the embedded ones, then the most recently added.
+// list returns the binaries, the preferred ones first: the embedded ones, then the most recently added. Obsolete ones come last.
 func (s *Store) list() ([]binary, error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -61,19 +68,41 @@ func (s *Store) list() ([]binary, error) {
 		b := binary{path: filepath.Join(s.dir, e.Name()), added: info.ModTime()}
 		if build, err := buildinfo.ReadFile(b.path); err == nil { // an unreadable file is neither used nor deleted
 			b.version = versionOf(build)
+			b.obsolete = b.version == types.FirstGVisor && s.isObsolete(b.path)
 			all = append(all, b)
 		}
 	}
 	slices.SortFunc(all, func(a, b binary) int {
 		switch {
-		case s.embeds(a) && !s.embeds(b):
+		case s.embeds(a) && !s.embeds(b), b.obsolete && !a.obsolete:
 			return -1
-		case s.embeds(b) && !s.embeds(a):
+		case s.embeds(b) && !s.embeds(a), a.obsolete && !b.obsolete:
 			return 1
 		}
 		return b.added.Compare(a.added)
 	})
 	return all, nil
+}
+
+// isObsolete reports whether a sentry of types.FirstGVisor is from 0.1 or 0.2, and so lacks calls that the daemon needs. Those binaries
+// name no release, but the names of their functions show that they lack package mapped.
+func (s *Store) isObsolete(path string) bool {
+	if known, ok := s.obsolete.Load(path); ok {
+		return known == true
+	}
+	raw, err := os.ReadFile(path) //nolint:gosec // a file of the store
+	if err != nil {
+		return false // the start reports the error
+	}
+	obsolete := !bytes.Contains(raw, []byte(mappedPackage))
+	s.obsolete.Store(path, obsolete)
+	return obsolete
+}
+
+// Has reports whether the directory has any sentry of a gVisor version, even an obsolete one. It changes nothing.
+func (s *Store) Has(version string) bool {
+	all, _ := s.list() // an unreadable directory has none
+	return slices.ContainsFunc(all, func(b binary) bool { return b.version == version })
 }
 
 func (s *Store) embeds(b binary) bool {
@@ -92,7 +121,7 @@ func versionOf(build *debug.BuildInfo) string {
 
 // Path returns the sentry of a gVisor version. The next Sweep does not delete it. Errors: ErrNotFound.
 func (s *Store) Path(version string) (string, error) {
-	if version == types.FirstGVisor { // the sentries that 0.1 and 0.2 have left lack calls that the daemon needs
+	if version == types.FirstGVisor {
 		s.unpacking.Lock()
 		_, err := install(s.dir, embeddedFirst)
 		s.unpacking.Unlock()
@@ -104,7 +133,7 @@ func (s *Store) Path(version string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	i := slices.IndexFunc(all, func(b binary) bool { return b.version == version })
+	i := slices.IndexFunc(all, func(b binary) bool { return b.version == version && !b.obsolete })
 	if i < 0 || version == "" {
 		return "", errdefs.NotFoundf("%s has no sentry of gVisor %.80s", s.dir, version)
 	}

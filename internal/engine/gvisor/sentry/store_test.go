@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // fakeSentry returns an ELF file that contains only Go's build information. Builds of one version differ by name.
@@ -116,5 +117,38 @@ func TestSweepKeepsOneSentryPerNeededVersion(t *testing.T) {
 	sweep("", "v1-new")
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 3 {
 		t.Errorf("left %v, %v; want the current sentry and the two other files", left, err)
+	}
+}
+
+// TestObsoleteSentryIsNeverChosen stores the sentry of 0.2 after that of 0.3, as a downgrade does.
+func TestObsoleteSentryIsNeverChosen(t *testing.T) {
+	dir := t.TempDir()
+	store := func(name, contains string, added int64) string {
+		t.Helper()
+		path := filepath.Join(dir, prefix+name)
+		if err := errors.Join(os.WriteFile(path, fakeSentry(t, types.FirstGVisor, runtime.GOARCH, contains), 0o600), os.Chtimes(path, time.Time{}, time.Unix(added, 0))); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	s := NewStore(dir, "")
+	if s.Has(types.FirstGVisor) {
+		t.Error("an empty store has a sentry")
+	}
+	obsolete := store("0.2", "old", 2)
+	if !s.Has(types.FirstGVisor) {
+		t.Error("Has overlooks an obsolete sentry")
+	}
+	if path, err := s.Path(types.FirstGVisor); path == obsolete || (err == nil) != (FirstDigest() != "") {
+		t.Errorf("with only the sentry of 0.2: got %q, %v; want the embedded one or an error", path, err)
+	}
+	store("0.3", mappedPackage, 1)
+	for range 2 {
+		if _, err := s.Sweep(func(string) bool { return true }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if path, err := s.Path(types.FirstGVisor); err != nil || path == obsolete {
+		t.Errorf("with the sentry of 0.3, after a sweep: got %q, %v", path, err)
 	}
 }
