@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/term"
 )
@@ -19,7 +20,13 @@ type Progress struct {
 	drawn bool
 	// announced has the steps that Announce has printed as plain lines.
 	announced []string
+	// fraction is that of the last update. stepStarted is when its step began, and printed the time of the last plain line.
+	fraction             float64
+	stepStarted, printed time.Time
 }
+
+// quietLimit is the longest time for which a long operation prints no plain line.
+const quietLimit = 15 * time.Second
 
 // NewProgress shows progress on w.
 func NewProgress(w io.Writer) *Progress {
@@ -38,17 +45,43 @@ func (p *Progress) Update(step string, fraction float64) {
 		return
 	}
 	fraction = min(max(fraction, 0), 1)
+	changed := p.set(step, fraction)
+	if tenth := int(fraction * 10); p.width > 0 || changed || tenth > p.tenth {
+		p.tenth = tenth
+		p.draw()
+	}
+}
+
+// set records the state, and reports whether the step is another than before.
+func (p *Progress) set(step string, fraction float64) bool {
+	changed := step != p.step
+	if changed {
+		p.stepStarted = time.Now()
+	}
+	p.step, p.fraction = step, fraction
+	return changed
+}
+
+// Tick shows that the current step is still running. Call it every second.
+func (p *Progress) Tick() {
+	if p.step != "" && (p.width > 0 || time.Since(p.printed) >= quietLimit) {
+		p.draw()
+	}
+}
+
+func (p *Progress) draw() {
+	text := fmt.Sprintf("%3.0f%%  %s", p.fraction*100, p.step)
+	if took := time.Since(p.stepStarted); took >= quietLimit {
+		text += fmt.Sprintf(" (%v)", took.Truncate(time.Second))
+	}
 	if p.width == 0 {
-		if tenth := int(fraction * 10); step != p.step || tenth > p.tenth {
-			p.step, p.tenth = step, tenth
-			_, _ = fmt.Fprintf(p.w, "%3.0f%%  %s\n", fraction*100, step)
-		}
+		_, _ = fmt.Fprintln(p.w, text)
+		p.printed = time.Now()
 		return
 	}
-	p.step = step
 	const bar = 30
-	full := int(fraction * bar)
-	text := fmt.Sprintf("[%s%s] %3.0f%%  %s", strings.Repeat("#", full), strings.Repeat(".", bar-full), fraction*100, step)
+	full := int(p.fraction * bar)
+	text = fmt.Sprintf("[%s%s] %s", strings.Repeat("#", full), strings.Repeat(".", bar-full), text)
 	if r := []rune(text); len(r) >= p.width {
 		text = string(r[:max(p.width-1, 0)])
 	}
@@ -60,6 +93,7 @@ func (p *Progress) Update(step string, fraction float64) {
 func (p *Progress) Announce(step string, fraction float64) {
 	if p.width == 0 {
 		if slices.Contains(p.announced, step) {
+			p.set(step, fraction)
 			return
 		}
 		p.announced = append(p.announced, step)

@@ -3,6 +3,8 @@ package command
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestProgressPlain(t *testing.T) {
@@ -37,4 +39,19 @@ func TestAnnouncePrintsEachStepOnce(t *testing.T) {
 	if want := "  0%  pull\n 50%  pack\n"; b.String() != want {
 		t.Errorf("%q, want %q", b.String(), want)
 	}
+}
+
+func TestLongStepIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b strings.Builder
+		p := NewProgress(&b)
+		for second := range 35 {
+			p.Announce("pull", float64(second)/100)
+			p.Tick()
+			<-time.After(time.Second)
+		}
+		if want := "  0%  pull\n 15%  pull (15s)\n 30%  pull (30s)\n"; b.String() != want {
+			t.Errorf("%q, want %q", b.String(), want)
+		}
+	})
 }

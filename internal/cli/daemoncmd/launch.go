@@ -174,7 +174,7 @@ func (dc commands) launchAgain(ctx context.Context, cfg *config.Config, f *launc
 // launchForeground waits for the cluster, then runs this host's role in the foreground.
 func (dc commands) launchForeground(c *cobra.Command, s *settings, o *discovery.Options, events int) error {
 	systemd.AbortOnCrash(dc.Environ)
-	notify := dc.showStart()
+	notify := dc.showStart(command.NewProgress(dc.Err))
 	if events != 0 {
 		fd, err := syscall.Dup(events) // startForeground also writes to the original, and closes it
 		if err != nil {

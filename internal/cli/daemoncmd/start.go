@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,9 +23,9 @@ import (
 // startFlags are the flags of the commands that start a daemon.
 type startFlags struct {
 	detach, replace bool
-	// noService opts out of the systemd service.
-	noService bool
-	envFile   string
+	// service installs the systemd service, and noService opts out of it.
+	service, noService bool
+	envFile            string
 	// events is the value of daemon.EventsFlag, or 0.
 	events int
 }
@@ -56,6 +57,9 @@ func (dc commands) starts(c *cobra.Command, f *startFlags, roles func(*config.Co
 	f.register(c)
 	c.Flags().BoolVar(&f.replace, "replace", false, "first stop the daemon that is using the data directory; its sandboxes keep running")
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if f.service {
+			f.detach, f.replace = true, true
+		}
 		s, _, err := dc.loadForStart(c, f, false)
 		if err != nil {
 			return err
@@ -69,7 +73,7 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 	ctx := c.Context()
 	if f.events == 0 {
 		s.start.Command = c.Name()
-		if c.Name() == "run" || c.Name() == "up" && f.detach && f.envFile == "" && len(s.given.Flags) == 0 && s.unit().InUse(ctx) {
+		if c.Name() == "run" || c.Name() == "up" && f.detach && f.envFile == "" && len(s.given.Flags) == 0 && (f.service || s.unit().InUse(ctx)) {
 			s.start.Command, roles = s.lastCommand(), s.lastRoles
 		}
 	}
@@ -83,13 +87,16 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 	if err := needRoot(c, r); err != nil {
 		return err
 	}
+	if f.service && !dc.mayInstall(ctx, s) {
+		return &command.StateError{Err: fmt.Errorf("cannot install %s for %s: systemd must run on this host, and the unit must not be in use for another directory", config.MainUnit, s.DataDir)}
+	}
 	if f.replace || f.envFile != "" {
 		if _, err := stop(ctx, s, daemon.StopTimeout(s.Config)); err != nil {
 			return err
 		}
 	}
 	if f.detach {
-		return dc.startBackground(ctx, s, background{install: f.envFile != "", noService: f.noService})
+		return dc.startBackground(ctx, s, background{install: f.service || f.envFile != "", noService: f.noService})
 	}
 	return dc.startForeground(c, s, r, f.events)
 }
@@ -105,7 +112,7 @@ func needRoot(c *cobra.Command, r daemon.Roles) error {
 // startForeground runs the roles in this process until it is stopped. events is the file descriptor for start events, or 0.
 func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles, events int) error {
 	systemd.AbortOnCrash(dc.Environ)
-	notify := dc.showStart()
+	notify := dc.showStart(command.NewProgress(dc.Err))
 	if events != 0 {
 		syscall.CloseOnExec(events)
 		notify = sendEvents(os.NewFile(uintptr(events), "start events"))
@@ -150,8 +157,7 @@ func sendEvents(pipe *os.File) func(daemon.Event) {
 }
 
 // showStart returns a function that prints start events.
-func (dc commands) showStart() func(daemon.Event) {
-	show := command.NewProgress(dc.Err)
+func (dc commands) showStart(show *command.Progress) func(daemon.Event) {
 	return func(e daemon.Event) {
 		if e.Step != "" {
 			show.Announce(e.Step, e.Fraction)
@@ -170,15 +176,31 @@ func (dc commands) showStart() func(daemon.Event) {
 
 // follow prints the daemon's start events. It reports whether the daemon became ready, or is waiting for other hosts.
 func (dc commands) follow(events io.Reader) bool {
-	show := dc.showStart()
-	for dec := json.NewDecoder(events); ; {
-		var e daemon.Event
-		if dec.Decode(&e) != nil {
-			return false
+	progress := command.NewProgress(dc.Err)
+	defer progress.End()
+	show, received := dc.showStart(progress), make(chan daemon.Event)
+	isLast := func(e daemon.Event) bool { return e.Ready != nil || e.Waits != "" }
+	go func() {
+		defer close(received)
+		for dec, last := json.NewDecoder(events), false; !last; {
+			var e daemon.Event
+			if dec.Decode(&e) != nil {
+				return
+			}
+			received <- e
+			last = isLast(e)
 		}
-		show(e)
-		if e.Ready != nil || e.Waits != "" {
-			return true
+	}()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case e, open := <-received:
+			if show(e); !open || isLast(e) {
+				return open
+			}
+		case <-tick.C:
+			progress.Tick()
 		}
 	}
 }

@@ -21,11 +21,13 @@ func (dc commands) upCommand() *cobra.Command {
 			"To add hosts, run `cloister token create` here and `cloister join` there.\n\n" +
 			"Without flags, a background start reuses the settings of the last start. If a systemd service is\n" +
 			"enabled, it starts that service.",
-		Example: "  cloister up --detach\n  cloister up --config /etc/cloister.yaml",
+		Example: "  cloister up --detach\n  cloister up --service\n  cloister up --config /etc/cloister.yaml",
 		Args:    command.Exactly(0, "no arguments"),
 	}
 	var f startFlags
 	f.registerEnvFile(c)
+	c.Flags().BoolVar(&f.service, "service", false, "install this binary and a systemd service, which starts at boot, and restart the daemon under it")
+	c.MarkFlagsMutuallyExclusive("service", "no-service")
 	c = dc.starts(c, &f, func(cfg *config.Config) (daemon.Roles, error) {
 		if cfg.ServerOnly && !c.Flags().Changed("server-only") { // the host's settings decide
 			return daemon.Roles{Server: true, Proxy: cfg.ProxyAddr != ""}, nil

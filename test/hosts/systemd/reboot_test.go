@@ -82,6 +82,23 @@ func TestLaunchedHostsSurviveReboot(t *testing.T) {
 	two.unit("inactive")
 }
 
+// TestServiceAdoptsAPlainStart runs the daemon's part of `make up` and `make install`, and then reboots.
+func TestServiceAdoptsAPlainStart(t *testing.T) {
+	lab := harness.NewLab(t)
+	h := newHost(t, lab, "laptop")
+	h.ok("cloister up --detach --replace --try-sandbox=false --api-addr 127.0.0.1:3100" + light(lab, asFlag))
+	id := h.ok("cloister sandbox create --timeout 1h")
+	h.ok("cloister sandbox exec " + id + " 'echo kept > /tmp/file'")
+	h.ok("cloister up --service", "enabled cloister.service", "127.0.0.1:3100")
+	h.unit("active enabled")
+	h.ok("cloister up --service")
+	h.Shutdown("reboot")
+	h.Boot()
+	h.await("cloister sandbox exec "+id+" 'cat /tmp/file'", "kept")
+	h.fails("cloister up --service --data-dir /srv/other", "cannot install cloister.service")
+	h.ok("cloister reset --yes", "nothing of Cloister is left")
+}
+
 // TestPlainStartInstallsNoService starts a daemon as `make up` does, and stops one that an operator's own unit runs.
 func TestPlainStartInstallsNoService(t *testing.T) {
 	lab := harness.NewLab(t)
