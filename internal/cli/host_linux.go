@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/cli/daemoncmd"
 	"github.com/cloister-dev/cloister/internal/cli/install"
+	"github.com/cloister-dev/cloister/internal/daemon"
 )
 
 const firstSteps = "  sudo cloister up --detach     # start a single-host cluster\n" +
@@ -19,3 +20,5 @@ const firstSteps = "  sudo cloister up --detach     # start a single-host cluste
 func hostCommands(a *command.App) []*cobra.Command {
 	return append(slices.Concat(daemoncmd.Commands(a), install.Commands(a), backups.Commands(a)), bench.Command(a))
 }
+
+func missingParts() []string { return daemon.MissingParts() }

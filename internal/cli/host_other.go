@@ -11,3 +11,5 @@ import (
 const firstSteps = "  cloister login --api-url https://api.sandbox.example.org\n"
 
 func hostCommands(*command.App) []*cobra.Command { return nil }
+
+func missingParts() []string { return nil }

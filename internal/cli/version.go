@@ -4,6 +4,7 @@ import (
 	"io"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
@@ -12,12 +13,12 @@ import (
 )
 
 // release is the version of this source tree. A release commit has the tag v<release>.
-const release = "0.4.0"
+const release = "0.5.0"
 
 // commit is set at link time by `make`, with the suffix -dirty for a modified tree. Other builds use Go's build info.
 var commit string //nolint:gochecknoglobals // the linker can only set variables
 
-// version identifies this build in the cluster, such as 0.4.0+1a2b3c4d5e6f.
+// version identifies this build in the cluster, such as 0.5.0+1a2b3c4d5e6f.
 var version = fullVersion()
 
 func fullVersion() string {
@@ -68,15 +69,21 @@ func builtFrom(info *debug.BuildInfo) string {
 
 func versionCommand(a *command.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "version",
-		Short:   "Print the version and commit",
+		Use:   "version",
+		Short: "Print the version and commit",
+		Long: "Print the version and commit, and the parts that this build lacks.\n\n" +
+			"Packages and releases have all parts. `make up` omits the sentry for checkpoints of 0.1 to 0.3 unless\n" +
+			"the host needs it, and `go install` omits all of them.",
 		Example: "  cloister version",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(*cobra.Command, []string) error {
 			v := map[string]string{"version": release, "commit": thisCommit(), "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH}
-			return a.Print(v, func(w io.Writer) {
-				command.Row(w, "cloister "+release, "commit "+command.OrDash(v["commit"]), v["platform"], v["go"])
-			})
+			row := []string{"cloister " + release, "commit " + command.OrDash(v["commit"]), v["platform"], v["go"]}
+			if missing := missingParts(); len(missing) > 0 {
+				v["lacks"] = strings.Join(missing, ", ")
+				row = append(row, "lacks: "+v["lacks"])
+			}
+			return a.Print(v, func(w io.Writer) { command.Row(w, row...) })
 		},
 	}
 }

@@ -12,17 +12,12 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-func lastRelease() string {
-	all := harness.Releases()
-	return all[len(all)-1]
-}
-
 // mixedBinary returns a program that starts and stops the daemon with this version, and is the last release's CLI otherwise.
 func mixedBinary(t *testing.T) string {
 	t.Helper()
 	harness.NeedRoot(t)
 	program := filepath.Join(t.TempDir(), "cloister")
-	script := fmt.Sprintf("#!/bin/sh\ncase $1 in up | down) exec %q \"$@\" ;; esac\nexec %q \"$@\"\n", harness.Binary(t), harness.Release(t, lastRelease()))
+	script := fmt.Sprintf("#!/bin/sh\ncase $1 in up | down) exec %q \"$@\" ;; esac\nexec %q \"$@\"\n", harness.Binary(t), harness.Release(t, harness.LastRelease()))
 	if err := os.WriteFile(program, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +27,7 @@ func mixedBinary(t *testing.T) string {
 // TestReleasedSDKTests runs the release's own end-to-end tests, with its SDK versions, its Go client, its CLI and its tutorial.
 func TestReleasedSDKTests(t *testing.T) {
 	tests := []string{"TestSDK", "TestSDKWithDomainOnly", "TestMCPServer", "TestSandboxTutorial"}
-	program, tree := mixedBinary(t), harness.ReleaseSource(t, lastRelease())
+	program, tree := mixedBinary(t), harness.ReleaseSource(t, harness.LastRelease())
 	for _, name := range tests {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "go", "test", "-v", "-vet=off", "-count=1", "-timeout=15m", "-run=^"+name+"$", "./test/e2e")

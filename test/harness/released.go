@@ -14,10 +14,18 @@ const (
 	Release01 = "4987de9"
 	Release02 = "3c3d1a0c"
 	Release03 = "a16599f8"
+	Release04 = "6edc8b52"
 )
 
 // Releases returns the commits of all releases, oldest first.
-func Releases() []string { return []string{Release01, Release02, Release03} }
+func Releases() []string { return []string{Release01, Release02, Release03, Release04} }
+
+// LastRelease returns the commit of the newest release.
+func LastRelease() string { return Releases()[len(Releases())-1] }
+
+// OlderReleases returns the commits of the releases before the last, oldest first. Each takes minutes to build, so only tests of the
+// full tier may use them.
+func OlderReleases() []string { return Releases()[:len(Releases())-1] }
 
 // Released returns the binary of the oldest supported release.
 func Released(tb testing.TB) string {
@@ -28,6 +36,9 @@ func Released(tb testing.TB) string {
 // Release returns the binary of a released commit. The first call on a host builds it from the git history and caches it.
 func Release(tb testing.TB, released string) string {
 	tb.Helper()
+	if released != LastRelease() && os.Getenv("TEST_LAST_RELEASE_ONLY") != "" { //nolint:forbidigo // a setting of the tests
+		tb.Fatalf("release %s is not the last one, so this test belongs in the full tier: edit test/runner/suites.go", released)
+	}
 	defer Lock(tb, "released/"+released)()
 	program := filepath.Join(cacheDir(tb), "released", released, "cloister")
 	if _, err := os.Stat(program); err == nil {

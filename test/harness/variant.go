@@ -26,6 +26,9 @@ func UnitHangs() Defect { return Defect{"READY=1", "READY=0"} }
 // LinkFails makes a daemon unable to connect to other builds.
 func LinkFails() Defect { return Defect{"cloister-link/1", "cloister-link/0"} }
 
+// LacksFirstSentry hides the embedded sentry for checkpoints of 0.1 to 0.3, as in a binary of `make lean`.
+func LacksFirstSentry() Defect { return Defect{".first.sha256", ".first.sha257"} }
+
 // Variant writes another build of the binary under test to dir, without compiling. Its commit consists of the repeated letter, which is
 // also the name of the file. Variant returns the path and the version.
 func Variant(tb testing.TB, dir, letter string, defects ...Defect) (path, version string) {

@@ -14,13 +14,25 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestCARotation rotates a cluster's CA while a sandbox serves continuous requests. One host runs the oldest release, one is offline
+// TestCARotation rotates a cluster's CA while a sandbox serves continuous requests. One host runs the last release, one is offline
 // from before the rotation starts, and the server is killed halfway through.
 func TestCARotation(t *testing.T) {
 	t.Parallel()
+	rotateCABeside(t, harness.LastRelease())
+}
+
+func TestCARotationWithOldestRelease(t *testing.T) {
+	t.Parallel()
+	rotateCABeside(t, harness.Release01)
+}
+
+func rotateCABeside(t *testing.T, release string) {
+	t.Helper()
+	harness.NeedRoot(t)
+	program := harness.Release(t, release) // a build would starve the cluster, whose certificates last for seconds
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
 	one, away, proxy, old := c.Nodes[0], c.Nodes[1], c.Proxies[0], c.Lab.Machine("old")
-	old.Use(harness.Released(t))
+	old.Use(program)
 	c.Join(old, "node")
 	c.Wait("the released node", func(ctx context.Context) bool { return nodeState(ctx, c, old) == "ready" })
 	s := sandboxOn(t, c, one)

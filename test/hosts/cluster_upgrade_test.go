@@ -11,15 +11,38 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestClusterUpgradeHostByHost upgrades a cluster from the oldest release one host at a time, starting with the server. A sandbox keeps running
-// throughout, and the mixed versions must work together at each step.
+// TestClusterUpgradeHostByHost upgrades a cluster from the oldest release, whose hosts must reject the features that they lack.
 func TestClusterUpgradeHostByHost(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Program: harness.Released(t)})
+	createWithRules(t, c, "too old for outbound rules")
+	upgradeHostByHost(t, c, func(id string) {
+		createInCourse(t, c, "does not support projects; upgrade the node")
+		logRejected(t, c, c.Nodes[0], "upgrade it")
+		logRejected(t, c, c.Proxies[0], "upgrade it")
+		createWithRules(t, c, "cannot enforce outbound rules")
+		if _, err := c.Client().SetSandboxEgress(t.Context(), id, client.EgressRules{}); err == nil || !strings.Contains(err.Error(), "upgrade it") {
+			t.Errorf("change the outbound rules on an old node: %v", err)
+		}
+	})
+}
+
+func TestClusterUpgradeFromLastRelease(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Program: harness.Release(t, harness.LastRelease())})
+	upgradeHostByHost(t, c, func(string) {
+		createWithRules(t, c, "")
+		readsLogs(t, c, c.Proxies[0], c.Nodes[0])
+	})
+}
+
+// upgradeHostByHost upgrades one host at a time, starting with the server. A sandbox keeps running throughout, and the mixed versions must
+// work together at each step. withOldMembers receives that sandbox while only the server is upgraded.
+func upgradeHostByHost(t *testing.T, c *harness.Cluster, withOldMembers func(id string)) {
+	t.Helper()
 	one, two, proxy := c.Nodes[0], c.Nodes[1], c.Proxies[0]
 	s := sandboxOn(t, c, one)
 	work(t, c, proxy, s.ID)
-	createWithRules(t, c, "too old for outbound rules")
 	for _, m := range []*harness.Machine{c.Server, two, proxy, one} {
 		if m == one { // its sandboxes move to a host that is already upgraded
 			drain(t, c, one)
@@ -48,13 +71,7 @@ func TestClusterUpgradeHostByHost(t *testing.T) {
 			if _, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: "course"}); err != nil {
 				t.Fatal(err)
 			}
-			createInCourse(t, c, "does not support projects; upgrade the node")
-			logRejected(t, c, one, "upgrade it")
-			logRejected(t, c, proxy, "upgrade it")
-			createWithRules(t, c, "cannot enforce outbound rules")
-			if _, err := c.Client().SetSandboxEgress(t.Context(), s.ID, client.EgressRules{}); err == nil || !strings.Contains(err.Error(), "upgrade it") {
-				t.Errorf("change the outbound rules on an old node: %v", err)
-			}
+			withOldMembers(s.ID)
 		}
 		if m == two {
 			createWithRules(t, c, "")

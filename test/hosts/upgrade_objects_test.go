@@ -10,9 +10,13 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestReleasedObjectsOpen stores the other kinds of objects that each release has, with its own CLI, and uses them with this version.
+// TestReleasedObjectsOpen stores the other kinds of objects that the last release has, with its own CLI, and uses them with this version.
 func TestReleasedObjectsOpen(t *testing.T) {
-	for i, commit := range harness.Releases() {
+	openObjectsOf(t, harness.LastRelease(), len(harness.Releases()))
+}
+
+func TestOlderObjectsOpen(t *testing.T) {
+	for i, commit := range harness.OlderReleases() {
 		t.Run(commit, func(t *testing.T) { openObjectsOf(t, commit, i+1) })
 	}
 }
@@ -53,6 +57,15 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 		cli("backup create " + backup)
 		kinds = append(kinds, "secret")
 	}
+	var mounter string // has a subpath, rotated tokens and a recovery point
+	if minor >= 4 {
+		cli("volume create parts")
+		cli("volume cp " + file + " parts:/sub/file")
+		mounter = cli("sandbox create --timeout 1h --volume parts/sub:/data")
+		cli("sandbox rotate-token " + mounter)
+		cli("sandbox pause " + mounter)
+		cli("sandbox resume --timeout 1h " + mounter)
+	}
 	checkRecords := func() {
 		t.Helper()
 		for _, kind := range kinds {
@@ -71,6 +84,14 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 		cli("vm stop stored")
 		cli("vm start stored")
 		talk(t, c.Client(), "stored", "", "start 2") // the guest counts its starts on its disk
+	}
+	if minor >= 4 {
+		if s, err := c.Client().GetSandbox(t.Context(), mounter); err != nil || s.RecoveryPointAt.IsZero() {
+			t.Errorf("sandbox %s has no recovery point: %v", mounter, err)
+		}
+		cli("sandbox pause " + mounter)
+		cli("sandbox resume " + mounter)
+		cli("sandbox exec -u root "+mounter+" -- cat /data/file", text)
 	}
 	joiner := c.Lab.Machine("joiner")
 	joiner.Use(harness.Binary(t))

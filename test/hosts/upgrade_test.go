@@ -9,10 +9,12 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestReleasedDataOpens fills a data directory with each release and opens it with this version. Running and paused sandboxes,
+// TestReleasedDataOpens fills a data directory with the last release and opens it with this version. Running and paused sandboxes,
 // snapshots, templates, keys and events must all survive.
-func TestReleasedDataOpens(t *testing.T) {
-	for _, commit := range harness.Releases() {
+func TestReleasedDataOpens(t *testing.T) { openDataOf(t, harness.LastRelease()) }
+
+func TestOlderDataOpens(t *testing.T) {
+	for _, commit := range harness.OlderReleases() {
 		t.Run(commit, func(t *testing.T) { openDataOf(t, commit) })
 	}
 }

@@ -147,11 +147,7 @@ func sandboxParts() []part {
 			tier: tierIntegration, paths: []string{"test/hosts/..."}, timeout: hostTimeout,
 			first: []string{"TestStorm", "TestMatrix"}, alone: []string{"TestCrowdWakes"},
 		},
-		{
-			tier: tierSlow, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnAReleasedNode"}, weight: oneCPU, timeout: 25 * time.Minute,
-			inputs: []string{"go.mod", "go.sum", "internal/guest", "internal/server/guestio", "test/hosts/ssh"},
-		},
-		{tier: tierFull, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnQEMU"}, weight: twoCPUs, timeout: 25 * time.Minute},
+		{tier: tierFull, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnQEMU", "TestSSHOnAReleasedNode"}, weight: twoCPUs, timeout: 25 * time.Minute},
 		{tier: tierFull, paths: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: twoCPUs, timeout: time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "internal/engine/gvisor", "internal/image"}, tag: "hosts", timeout: 20 * time.Minute,
@@ -247,7 +243,8 @@ func kubernetesParts() []part {
 	}
 }
 
-// upgradeParts have long timeouts, because the first test on a host builds the releases.
+// upgradeParts have long timeouts, because the first test on a host builds the releases. Only the full tier may use those
+// before the last.
 func upgradeParts() []part {
 	return []part{
 		{tier: tierIntegration, paths: hosts("upgrade_", "cluster_upgrade_"), weight: oneCPU, timeout: 25 * time.Minute},
@@ -264,6 +261,8 @@ func upgradeParts() []part {
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
 				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade", "TestGVisorUpdate",
 				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode", "TestRolloutSurvivesPowerLoss",
+				"TestOlderDataOpens", "TestOlderObjectsOpen", "TestCARotationWithOldestRelease", "TestClusterUpgradeHostByHost",
+				"TestReleasedSandboxesFollowNameServers", "TestHostDirectoriesWithLastRelease", "TestLeanBinaryStrandsNothing",
 			},
 		},
 	}

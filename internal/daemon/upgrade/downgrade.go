@@ -26,7 +26,7 @@ type Loss struct {
 	Effect  string `json:"effect"`
 }
 
-var earlierRelease = regexp.MustCompile(`^v?0\.([1-3])(\.\d+)?$`)
+var earlierRelease = regexp.MustCompile(`^v?0\.([1-4])(\.\d+)?$`)
 
 // downgrade collects the losses of a downgrade to the release 0.minor.
 type downgrade struct {
@@ -75,6 +75,9 @@ func HandleNewerGVisor(mux *http.ServeMux, m *sandboxes.Manager) {
 }
 
 func (d *downgrade) checkGVisor(ctx context.Context) error {
+	if d.minor >= 4 { // the same gVisor version
+		return nil
+	}
 	var newer newerGVisor
 	if err := local(d.dataDir, newerGVisorPath).call(ctx, http.MethodGet, nil, nil, &newer); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
 		return err
@@ -100,7 +103,7 @@ func (d *downgrade) add(since int, uses bool, l Loss) {
 func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]Loss, error) {
 	m := earlierRelease.FindStringSubmatch(release)
 	if m == nil {
-		return nil, errdefs.Invalidf("release %.40q: must be 0.1, 0.2 or 0.3", release)
+		return nil, errdefs.Invalidf("release %.40q: must be 0.1, 0.2, 0.3 or 0.4", release)
 	}
 	api := localAPI(cfg.DataDir)
 	defer api.Close()
