@@ -3,14 +3,21 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := build
 
 export CGO_ENABLED ?= 0
+# Root gets this PATH, from which Debian omits sbin for regular users.
+export PATH := $(PATH):/usr/local/sbin:/usr/sbin:/sbin
+export PROGRESS_START := $(or $(PROGRESS_START),$(shell date +%s))
+# This neither downloads a toolchain, nor complains under `sudo make install`, where Go may be missing.
+GO_ENV  := 2>/dev/null GOTOOLCHAIN=local go env
 export GOTOOLCHAIN := $(shell packaging/toolchain)
 # Builds, tests and linters use the same flags, so that each package is compiled once. The linker would strip DWARF anyway.
 COMPILE := -trimpath -gcflags=all=-dwarf=false
-export GOFLAGS := $(filter-out $(COMPILE),$(shell go env GOFLAGS)) $(COMPILE)
+export GOFLAGS := $(filter-out $(COMPILE),$(shell $(GO_ENV) GOFLAGS)) $(COMPILE)
 # With 3 GB of memory per CPU, the compiler can skip most garbage collections.
 GO      := env $(shell awk -v cpus=$$(nproc) '/^MemTotal/ && $$2 > cpus * 3e6 {print "GOGC=off GOMEMLIMIT=2GiB"}' /proc/meminfo) go
-GOARCH  ?= $(shell go env GOARCH)
-COMMIT  ?= $(shell git describe --always --dirty --abbrev=12 --exclude '*' 2>/dev/null)
+BUILD   := $(GO) build -v
+STEP    := $(CURDIR)/packaging/progress
+GOARCH  ?= $(shell $(GO_ENV) GOARCH)
+COMMIT  ?= $(shell $(if $(wildcard .git),git describe --always --dirty --abbrev=12 --exclude '*',grep -oE '^[0-9a-f]{12}' packaging/commit) 2>/dev/null)
 RELEASE := $(shell sed -n 's/^const release = "\(.*\)"$$/\1/p' internal/cli/version.go)
 TOOLS   := $(CURDIR)/bin/tools
 OUT     ?= bin
@@ -19,10 +26,11 @@ IMAGE   ?= docker.io/library/cloister:$(shell sed -n 's/^appVersion: //p' packag
 GUEST   := internal/guest/binary/bin/cloister-guest-$(GOARCH)
 SSHD    := internal/guest/binary/bin/cloister-sshd-$(GOARCH)
 SENTRY  := internal/engine/gvisor/sentry/bin/cloister-sentry-$(GOARCH).gz
-FIRST_SENTRY := $(SENTRY:.gz=.first)
 LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMIT)
-SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,GOPROXY,GOFLAGS,GOTOOLCHAIN,HOME,CGO_ENABLED,TEST_SEED")
-RUNNER  := $(SUDO) go run ./test/runner -started $(shell date +%s) $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
+# SUDO runs the daemon and apt. AS_ROOT runs whatever calls Go or npm, or writes to this tree.
+SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,HOME,http_proxy,https_proxy,no_proxy,HTTP_PROXY,HTTPS_PROXY,NO_PROXY")
+AS_ROOT := test/script/as-root
+RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
 NPM_STAMP := node_modules/.package-lock.json
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m
@@ -33,14 +41,18 @@ help: ## list the targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 up: ## install missing packages, build, start the daemon, and run a command in a sandbox
-	@SUDO='$(SUDO)' GO_BUILD='$(GO) build' packaging/up $(UP_FLAGS)
+	@SUDO='$(SUDO)' packaging/up $(UP_FLAGS)
 
 down: ## stop what `make up` started; DOWN_FLAGS=--purge also deletes sandboxes and data
 	@$(SUDO) bin/cloister down $(DOWN_FLAGS)
 
+.PHONY: install
+install: ## install Cloister as a systemd service and start it; with DESTDIR or PREFIX, only copy its files
+	@SUDO='$(SUDO)' packaging/install $(UP_FLAGS)
+
 check: ## run fmt-check and lint, then the unit tests of the packages that differ from BASE and of their importers
 	@$(MAKE) --no-print-directory fmt-check lint guest sentry
-	@SUDO='$(SUDO)' test/script/check $(BASE)
+	@test/script/check $(BASE)
 
 test: $(if $(TESTS),test-setup,quick-setup) ## run the quick unit tests and the smoke tests, or the named TESTS of any tier
 test-integration: test-setup ## run the other unit tests and the multi-host, SDK, console and chaos tests
@@ -53,54 +65,69 @@ test test-integration test-slow test-full:
 suites: ## list the suites; SUITES='sdk vms' limits a test target to those
 	@go run ./test/runner suites
 
-results: ## show the stored results of each suite for HEAD, or for all commits from SINCE on
+results: runner ## show the stored results of each suite for HEAD, or for all commits from SINCE on
 	@$(RUNNER) results
 
 quick-setup test-setup:
-	@echo "Installing missing packages and building"; $(SUDO) true
-	@$(SUDO) test/script/install-deps $(@:-setup=) & $(MAKE) -s build; built=$$?; wait $$! && exit $$built
+	@SUDO='$(SUDO)' test/script/setup $(@:-setup=)
 
-build: guest sentry $(FIRST_SENTRY).sha256 console ## build the static binary bin/cloister for this host or for GOARCH
-	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
+.PHONY: lean complete first-sentry prefetch runner
+build: first-sentry ## build the static binary bin/cloister for this host or for GOARCH; warn of parts that cannot be built
+complete: first-sentry ## like build, but fail if a part cannot be built
+complete: export REQUIRE_ALL := 1
+lean: ## like build, but do not build the sentry for checkpoints of 0.1 to 0.3
+build complete lean: guest sentry console
+	@$(STEP) 'Building $(OUT)/cloister' $(BUILD) -ldflags '$(LDFLAGS)' -o $(OUT)/cloister ./cmd/cloister
+
+prefetch:
+	@$(STEP) 'Building the image tools' $(BUILD) -ldflags '-s -w' -o bin/prefetch ./packaging/prefetch
+
+runner:
+	@$(STEP) 'Building the test runner' $(BUILD) -ldflags '-s -w' -o bin/runner ./test/runner
 
 # docs/decisions/sentry-tuning.md explains -R.
 guest: ## build the guest agent and the SSH server for sandboxes, which bin/cloister embeds
 	@find $(dir $(GUEST)) -name 'cloister-*' ! -name '$(notdir $(GUEST))' ! -name '$(notdir $(SSHD))' -delete # bin/cloister embeds the whole directory
-	$(GO) build -ldflags '-s -w -R 0x80000' -o $(GUEST) ./cmd/cloister-guest
-	$(GO) build -ldflags '-s -w' -o $(SSHD) ./cmd/cloister-sshd
+	@$(STEP) 'Building the guest agent' $(BUILD) -ldflags '-s -w -R 0x80000' -o $(GUEST) ./cmd/cloister-guest
+	@$(STEP) 'Building the SSH server' $(BUILD) -ldflags '-s -w' -o $(SSHD) ./cmd/cloister-sshd
 
 sentry: ## build the gVisor sentry, which bin/cloister embeds
 	@find $(dir $(SENTRY)) -name 'cloister-*' ! -name 'cloister-sentry-$(GOARCH).*' -delete
-	$(GO) build -ldflags '-s -w' -o $(OUT)/cloister-sentry ./cmd/cloister-sentry
+	@$(STEP) 'Building the gVisor sentry' $(BUILD) -ldflags '-s -w' -o $(OUT)/cloister-sentry ./cmd/cloister-sentry
 	@[ $(SENTRY:.gz=.sha256) -nt $(OUT)/cloister-sentry ] || { gzip -6 -n -c $(OUT)/cloister-sentry > $(SENTRY) && \
 		sha256sum < $(OUT)/cloister-sentry > $(SENTRY:.gz=.sha256); }
 
-$(FIRST_SENTRY).sha256: packaging/first-sentry
-	GO_BUILD='$(GO) build' packaging/first-sentry $(FIRST_SENTRY)
+first-sentry:
+	@GO_BUILD='$(BUILD)' packaging/first-sentry build $(SENTRY:.gz=.first)
 
 console: ## build the web console if its sources have changed; bin/cloister embeds it
-	@web/build
+	@$(STEP) 'Building the web console' web/build
 
 package: $(TOOLS)/nfpm ## build a .deb, an .rpm, a tarball and the CLI for macOS and Windows, for each of ARCHS, in bin/packages
 	packaging/build $(RELEASE) $(ARCHS)
+
+.PHONY: dist
+dist: ## write a source archive of HEAD that builds offline, with the modules and the console, to bin
+	@packaging/dist $(RELEASE) $(OUT)
 
 release: ## build the packages, archives, image and chart of HEAD for ARCHS, with checksums, in bin/release
 	packaging/release $(RELEASE) $(OUT)/release $(ARCHS)
 
 .PHONY: release cli notices image chart-tools kubernetes-tools
 cli: # for a GOOS other than Linux, where the binary has only the client commands
-	$(GO) build -ldflags '$(LDFLAGS)' -o $(OUT)/ ./cmd/cloister
+	@$(STEP) 'Building the CLI for $(GOOS)' $(BUILD) -ldflags '$(LDFLAGS)' -o $(OUT)/ ./cmd/cloister
 
 notices: # follows build; CLIS names further binaries to cover
 	@mkdir -p $(OUT)/doc && cp LICENSE $(OUT)/doc
+	@REQUIRE_ALL=1 web/build --install-only # a source archive has the console's pages, but not its licenses
 	GOARCH= $(GO) run ./packaging/notices $(OUT)/doc $(RELEASE) web $(OUT)/cloister $(GUEST) $(SSHD) $(SENTRY:.gz=)*.gz $(CLIS)
 
 image: ## build the container image IMAGE for ARCHS, as the OCI archive bin/cloister-image.tar
-	for arch in $(ARCHS); do GOARCH=$$arch $(MAKE) --no-print-directory -j1 build notices OUT=bin/image/$$arch || exit; done
+	for arch in $(ARCHS); do GOARCH=$$arch $(MAKE) --no-print-directory -j1 complete notices OUT=bin/image/$$arch || exit; done
 	$(GO) run ./packaging/image bin/cloister-image.tar $(IMAGE) $(foreach arch,$(ARCHS),$(arch)=bin/image/$(arch)/cloister)
 
 chart-tools kubernetes-tools:
-	@$(SUDO) test/script/install-tools $(@:-tools=)
+	@$(AS_ROOT) test/script/install-tools $(@:-tools=)
 
 fmt: $(TOOLS)/gofumpt $(TOOLS)/gci ## correct what fmt-check finds
 	@SUDO='$(SUDO)' test/script/fmt write
@@ -108,16 +135,16 @@ fmt: $(TOOLS)/gofumpt $(TOOLS)/gci ## correct what fmt-check finds
 fmt-check: $(TOOLS)/gofumpt $(TOOLS)/gci $(TOOLS)/actionlint ## check the formatting, go.mod, the workflows, and the shell, JavaScript and Python files
 	@SUDO='$(SUDO)' test/script/fmt check
 
-gen: $(TOOLS)/buf web/tools/$(NPM_STAMP) ## regenerate the RPC code, the references, openapi.json and the console's types
+gen: $(TOOLS)/protoc-gen-go web/tools/$(NPM_STAMP) ## regenerate the RPC code, the references, openapi.json and the console's types
 	test/script/generate write
 
-lint: $(TOOLS)/apidiff $(TOOLS)/buf $(TOOLS)/golangci-lint console-packages web/tools/$(NPM_STAMP) examples/$(NPM_STAMP) ## check types, compatibility with the last release and generated files, and run the linters
-	$(TOOLS)/buf lint
+lint: $(TOOLS)/apidiff $(TOOLS)/protoc-gen-go $(TOOLS)/golangci-lint console-packages web/tools/$(NPM_STAMP) examples/$(NPM_STAMP) ## check types, compatibility with the last release and generated files, and run the linters
+	web/tools/node_modules/.bin/buf lint
 	web/node_modules/.bin/tsc --noEmit --project web
 	web/node_modules/.bin/tsc --noEmit --project examples
 	test/script/sources python-source test/script/python-tool mypy --config-file tools/lint/mypy.ini
 	test/script/compat
-	SUDO='$(SUDO)' test/script/generate check
+	test/script/generate check
 	$(TOOLS)/golangci-lint run --allow-parallel-runners ./...
 
 .PHONY: console-packages
@@ -135,31 +162,31 @@ e2e: test-setup
 	@$(RUNNER) test-integration sdk
 
 vms-random: ## run random VM operations for TIME and check them against a model; SEED repeats a run (root)
-	$(SUDO) env REQUIRE_HOSTS=1 go test -count=1 -v -timeout 24h -run TestRandom ./internal/node/vmm -random.for $(or $(TIME),10m) -random.seed $(or $(SEED),0)
+	$(AS_ROOT) env REQUIRE_HOSTS=1 go test -count=1 -v -timeout 24h -run TestRandom ./internal/node/vmm -random.for $(or $(TIME),10m) -random.seed $(or $(SEED),0)
 
 .PHONY: try-gvisor
 try-gvisor: ## build and test a copy of the tree with the gVisor version GVISOR, and report what broke (root)
-	@SUDO='$(SUDO)' test/script/try-gvisor $(GVISOR)
+	@test/script/try-gvisor $(GVISOR)
 
 .PHONY: machines
 machines:
 	@$(SUDO) test/script/install-deps machines
 
-chaos: build ## inject random faults into a cluster for CHAOS_TIME and check its invariants; CHAOS_SERVERS=3 uses three servers; CHAOS_SEED repeats a run (root)
-	$(SUDO) env REQUIRE_HOSTS=1 CHAOS_TIME=$(CHAOS_TIME) CHAOS_SERVERS=$(CHAOS_SERVERS) CHAOS_SEED=$(CHAOS_SEED) CHAOS_LOG=$(CHAOS_LOG) \
+chaos: lean ## inject random faults into a cluster for CHAOS_TIME and check its invariants; CHAOS_SERVERS=3 uses three servers; CHAOS_SEED repeats a run (root)
+	$(AS_ROOT) env REQUIRE_HOSTS=1 CHAOS_TIME=$(CHAOS_TIME) CHAOS_SERVERS=$(CHAOS_SERVERS) CHAOS_SEED=$(CHAOS_SEED) CHAOS_LOG=$(CHAOS_LOG) \
 		go test -count=1 -v -timeout 2h -run '^TestChaos$$' ./test/chaos
 
-load: build ## benchmark the hot paths (root)
-	$(SUDO) go test -run '^$$' -bench . -benchtime 2s ./test/load/... ./internal/proxy/... ./internal/node/journal/... ./internal/server/scheduler/...
+load: lean ## benchmark the hot paths (root)
+	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 2s ./test/load/... ./internal/proxy/... ./internal/node/journal/... ./internal/server/scheduler/...
 
-load-peers: build ## compare the time to a first command with other runtimes (root, idle host)
-	$(SUDO) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/peers
+load-peers: lean ## compare the time to a first command with other runtimes (root, idle host)
+	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/peers
 
 load-turns: build ## compare this version with the oldest release, and a long-running daemon with a new one (root, idle host)
-	$(SUDO) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 2h ./test/load/turns -args $(LOAD_FLAGS)
+	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 2h ./test/load/turns -args $(LOAD_FLAGS)
 
-load-cluster: build ## benchmark cluster operations; takes a few minutes (root, idle host)
-	$(SUDO) env REQUIRE_HOSTS=1 go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/cluster
+load-cluster: lean ## benchmark cluster operations; takes a few minutes (root, idle host)
+	$(AS_ROOT) env REQUIRE_HOSTS=1 go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/cluster
 
 fuzz: guest ## run every fuzz test for FUZZTIME, or those whose directory or name matches FUZZ
 	FUZZTIME=$(FUZZTIME) test/script/fuzz-all '$(FUZZ)'
@@ -171,7 +198,7 @@ vulncheck: ## report the known vulnerabilities that the binaries can reach; need
 clean: ## delete build outputs
 	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules examples/node_modules $(GUEST) $(SSHD) $(SENTRY:.gz=.*)
 
-$(TOOLS)/buf: tools/go.mod
+$(TOOLS)/protoc-gen-go: tools/go.mod
 	cd tools && GOBIN=$(TOOLS) $(GO) install tool && touch $@
 
 # Each is built alone, so that fmt-check does not wait for the linters.

@@ -99,7 +99,7 @@ func readPages(t *testing.T, tree fs.FS) (names []string, pages map[string]strin
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "test-results", "testdata"}, entry.Name()):
+		case entry.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "test-results", "testdata", "vendor"}, entry.Name()):
 			return fs.SkipDir
 		case path.Ext(name) != ".md":
 			return nil

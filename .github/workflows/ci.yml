@@ -16,3 +16,7 @@ jobs:
   ci:
     uses: ./.github/workflows/run.yml
     with: {name: ci, command: .ci/run}
+
+  slow:
+    uses: ./.github/workflows/run.yml
+    with: {name: slow, command: make test-slow SUITES='engines linux sdk vms install'}

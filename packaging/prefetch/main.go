@@ -1,5 +1,8 @@
-// Command prefetch bootstraps the Debian system of the default template into the daemon's cache. `make up` runs it while the
-// daemon is still compiling. It takes the flags of `cloister up`, and does nothing if the template comes from another source.
+// Command prefetch does the work of `make up` that needs the daemon's settings, while the daemon is still compiling. After its first
+// argument, it takes the flags of `cloister up`.
+//
+//	prefetch template            bootstraps the Debian system of the default template into the daemon's cache, if that is its source
+//	prefetch needs-first-sentry  exits with 0 if the data directory may have checkpoints of 0.1 to 0.3, and otherwise with 1
 package main
 
 import (
@@ -14,18 +17,43 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
 	"github.com/cloister-dev/cloister/internal/image"
 )
 
 func main() {
+	if len(os.Args) < 2 || os.Args[1] != "template" && os.Args[1] != "needs-first-sentry" {
+		fmt.Fprintln(os.Stderr, "usage: prefetch template|needs-first-sentry [FLAG...]")
+		os.Exit(2) //nolint:forbidigo // this is main
+	}
+	if os.Args[1] == "needs-first-sentry" {
+		if !needsFirstSentry(os.Args[2:], os.Environ()) {
+			os.Exit(1) //nolint:forbidigo // this is main
+		}
+		return
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := prefetch(ctx, os.Args[1:], os.Environ())
+	err := prefetch(ctx, os.Args[2:], os.Environ())
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "prefetch:", err)
 		os.Exit(1) //nolint:forbidigo // this is main
 	}
+}
+
+// needsFirstSentry reports whether the node has a sentry of that version: those releases leave one, and later ones delete it once it is
+// unused.
+func needsFirstSentry(args, environ []string) bool {
+	flags := pflag.NewFlagSet("prefetch", pflag.ContinueOnError)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	config.Flags(flags)
+	if flags.Parse(args) != nil {
+		return false // the daemon reports the error
+	}
+	dir := config.Host{}.Locate(flags, environ).DataDir
+	return sentry.NewStore(filepath.Join(dir, "node", "bin"), "").Has(types.FirstGVisor)
 }
 
 func prefetch(ctx context.Context, args, environ []string) (err error) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -101,8 +102,8 @@ type outcome struct {
 	start, end time.Time
 }
 
-// execute runs the job with env added to the environment.
-func (j job) execute(ctx context.Context, env []string) outcome {
+// execute runs the job with env added to the environment. watcher also receives its output.
+func (j job) execute(ctx context.Context, env []string, watcher io.Writer) outcome {
 	o := outcome{start: time.Now()}
 	var events bytes.Buffer
 	args, err := j.command()
@@ -110,8 +111,12 @@ func (j job) execute(ctx context.Context, env []string) outcome {
 		fmt.Fprintln(&events, err)
 	} else {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the runner's own commands
-		cmd.Dir, cmd.Stdout, cmd.Stderr = j.dir, &events, &events
+		out := io.MultiWriter(&events, watcher)
+		cmd.Dir, cmd.Stdout, cmd.Stderr = j.dir, out, out
 		cmd.Env = append(slices.DeleteFunc(cmd.Environ(), isDeveloperSetting), env...)
+		if j.part.tier < tierFull {
+			cmd.Env = append(cmd.Env, "TEST_LAST_RELEASE_ONLY=1")
+		}
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		cmd.WaitDelay = 10 * time.Second
 		if err = startWithSlack(cmd, j.slack); err == nil {

@@ -26,6 +26,7 @@ type run struct {
 	tests         []testFunc
 	passed        passRecords
 	history       history
+	status        *status
 	// done has the tests that the run omits, by title.
 	done map[string]bool
 
@@ -46,6 +47,10 @@ func (r *run) execute(ctx context.Context) error {
 	if err := r.omitPassed(ctx); err != nil || len(r.selected) == 0 {
 		return err
 	}
+	r.status = newStatus(r.out, r.started)
+	r.out = r.status
+	stopStatus := r.status.show(ctx)
+	defer stopStatus()
 	_, _ = fmt.Fprintf(r.out, "Running suites: %s\n", strings.Join(suiteNames(r.selected), ", "))
 	if err := r.prepare(ctx); err != nil {
 		return err
@@ -66,6 +71,7 @@ func (r *run) execute(ctx context.Context) error {
 	if err := errors.Join(r.schedule(ctx, jobs), events.Close()); err != nil {
 		return err
 	}
+	stopStatus()
 	for _, s := range r.selected {
 		if s.tier == tierSlow && r.name != "run" && r.since == "" { // single tests say nothing about the rest
 			err = errors.Join(err, r.passed.record(s, r.totals(s.suite).failed == 0))
@@ -102,19 +108,27 @@ func (r *run) testsOf(p part) []testFunc {
 }
 
 // prepare runs the make targets that the suites need. Packaging replaces the embedded binaries, so a build for this host follows it.
+// Only the full tier runs the releases before the last, and so needs their sentry in the binary.
 func (r *run) prepare(ctx context.Context) error {
+	build := ""
 	for _, s := range r.selected {
 		if len(s.prepare) == 0 {
 			continue
 		}
+		build = "lean"
 		_, _ = fmt.Fprintf(r.out, "Preparing suite %s: make %s\n", s.suite, strings.Join(s.prepare, " "))
-		for _, args := range [][]string{s.prepare, {"build"}} {
-			if _, err := output(ctx, ".", "make", args...); err != nil {
-				return err
-			}
+		if _, err := output(ctx, ".", "make", s.prepare...); err != nil {
+			return err
 		}
 	}
-	return nil
+	if _, err := os.Stat("Makefile"); err == nil && slices.ContainsFunc(r.selected, func(p part) bool { return p.tier == tierFull }) {
+		build = "build"
+	}
+	if build == "" {
+		return nil
+	}
+	_, err := output(ctx, ".", "make", build)
+	return err
 }
 
 // schedule starts the jobs in order, each as soon as enough slots are free.
@@ -128,6 +142,7 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != tierFull.target() { //nolint:forbidigo // a setting of the tests
 		env = append(env, "TEST_SEED="+fixedSeed)
 	}
+	r.status.jobs.Store(int64(len(jobs)))
 	var running sync.WaitGroup
 	free := newSlots(r.slots, cpuIdle())
 	for _, j := range jobs {
@@ -141,7 +156,8 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 		}
 		running.Go(func() {
 			defer free.release(weight)
-			o := j.execute(ctx, env)
+			o := j.execute(ctx, env, passCounter{&r.status.passed})
+			r.status.finished.Add(1)
 			r.report(j, o, ctx.Err() != nil)
 		})
 	}
