@@ -173,10 +173,11 @@ func (r *run) report(j job, o outcome, interrupted bool) {
 	if _, err := r.events.Write(o.events); err != nil {
 		_, _ = fmt.Fprintf(r.out, "Cannot store the test events: %v\n", err)
 	}
-	if !interrupted {
-		if err := r.history.add(j.tests, o.results); err != nil {
-			_, _ = fmt.Fprintf(r.out, "Cannot store the results: %v\n", err)
-		}
+	if interrupted { // its tests have not failed
+		return
+	}
+	if err := r.history.add(j.tests, o.results); err != nil {
+		_, _ = fmt.Fprintf(r.out, "Cannot store the results: %v\n", err)
 	}
 	status, title := statusPassed, o.results[0].title()
 	if j.part.batch {

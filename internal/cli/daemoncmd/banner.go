@@ -38,7 +38,7 @@ func (dc commands) banner(r *daemon.Ready) {
 	fmt.Fprintf(&b, "On this host, as root: %s; %s; %s\n", commandLine("status", dir), commandLine("sandbox create", dir), commandLine("sandbox shell ID", dir))
 	if r.AddingToolsTo != "" {
 		fmt.Fprintf(&b, "\nThe template %s is still getting Node.js and its compilers. Sandboxes that start before then have only Python.\n"+
-			"`%s` shows when that build is ready.\n", r.AddingToolsTo, dc.sudoCommandLine("template ls", dir))
+			"`%s` lists that build.\n", r.AddingToolsTo, dc.sudoCommandLine("template show "+r.AddingToolsTo, dir))
 	}
 	_, _ = io.WriteString(dc.Out, b.String())
 }

@@ -87,8 +87,10 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 	if err := needRoot(c, r); err != nil {
 		return err
 	}
-	if f.service && !dc.mayInstall(ctx, s) {
-		return &command.StateError{Err: fmt.Errorf("cannot install %s for %s: systemd must run on this host, and the unit must not be in use for another directory", config.MainUnit, s.DataDir)}
+	if f.service {
+		if err := dc.checkService(ctx, s); err != nil {
+			return err
+		}
 	}
 	if f.replace || f.envFile != "" {
 		if _, err := stop(ctx, s, daemon.StopTimeout(s.Config)); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
@@ -38,6 +39,17 @@ func (dc commands) mayInstall(ctx context.Context, s *settings) bool {
 	}
 	_, _ = fmt.Fprintf(dc.Err, "warning: this daemon will not start at boot, because %s belongs to %s\n", config.MainUnit, main.DataDir)
 	return false
+}
+
+// checkService fails unless --service can install the main unit.
+func (dc commands) checkService(ctx context.Context, s *settings) error {
+	if !systemd.Available() {
+		return &command.StateError{Err: fmt.Errorf("cannot install %s: systemd does not run on this host", config.MainUnit)}
+	}
+	if !dc.mayInstall(ctx, s) {
+		return &command.StateError{Err: fmt.Errorf("cannot install %s for %s: the unit belongs to another daemon", config.MainUnit, s.DataDir)}
+	}
+	return nil
 }
 
 // installAndStart enables the main unit and starts it. After a failure, a unit that was not enabled before is disabled again.
