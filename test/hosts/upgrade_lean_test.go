@@ -34,7 +34,18 @@ func TestLeanBinaryStrandsNothing(t *testing.T) {
 		c := harness.NewCluster(t, harness.Shape{AllInOne: true, Program: old})
 		mustRun(t, c.Server, "sandbox", "kill", pinnedSandbox(t, c, "", c.Server).ID)
 		use(t, c, lean)
-		hasAll(t, mustRun(t, c.Server, "version"), 0, 0, "lacks: sentry for checkpoints of 0.1 to 0.3")
+		out, code := c.Server.CLI(t.Context(), "version")
+		hasAll(t, out, code, 0, "lacks: sentry for checkpoints of 0.1 to 0.3")
+	})
+	t.Run("the sentry of 0.3 suffices", func(t *testing.T) {
+		c := harness.NewCluster(t, harness.Shape{AllInOne: true, Programs: []string{workloadDir}, Program: harness.Release(t, harness.Release03)})
+		id := pinnedSandbox(t, c, "", c.Server).ID
+		work(t, c, c.Server, id)
+		mustRun(t, c.Server, "sandbox", "pause", id)
+		use(t, c, lean)
+		mustRun(t, c.Server, "sandbox", "resume", id)
+		awaitWork(t, c.Server, id)
+		checkWork(t, c, c.Server, id)
 	})
 	t.Run("sandboxes", func(t *testing.T) {
 		c := harness.NewCluster(t, harness.Shape{AllInOne: true, Programs: []string{workloadDir}, Program: old})
