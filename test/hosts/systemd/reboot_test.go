@@ -96,7 +96,7 @@ func TestServiceAdoptsAPlainStart(t *testing.T) {
 	h.Boot()
 	h.await("cloister sandbox exec "+id+" 'cat /tmp/file'", "kept")
 	h.fails("cloister up --service --data-dir /srv/other", "cannot install cloister.service")
-	h.ok("cloister reset --yes", "nothing of Cloister is left")
+	h.ok("cloister sandbox kill "+id+"; cloister reset --yes", "nothing of Cloister is left")
 }
 
 // TestPlainStartInstallsNoService starts a daemon as `make up` does, and stops one that an operator's own unit runs.
