@@ -15,7 +15,7 @@ export GOFLAGS := $(filter-out $(COMPILE),$(shell $(GO_ENV) GOFLAGS)) $(COMPILE)
 # With 3 GB of memory per CPU, the compiler can skip most garbage collections.
 GO      := env $(shell awk -v cpus=$$(nproc) '/^MemTotal/ && $$2 > cpus * 3e6 {print "GOGC=off GOMEMLIMIT=2GiB"}' /proc/meminfo) go
 BUILD   := $(GO) build -v
-STEP    := $(CURDIR)/packaging/progress
+STEP    := packaging/progress
 GOARCH  ?= $(shell $(GO_ENV) GOARCH)
 COMMIT  ?= $(shell $(if $(wildcard .git),git describe --always --dirty --abbrev=12 --exclude '*',grep -oE '^[0-9a-f]{12}' packaging/commit) 2>/dev/null)
 RELEASE := $(shell sed -n 's/^const release = "\(.*\)"$$/\1/p' internal/cli/version.go)
