@@ -19,7 +19,7 @@ STEP    := packaging/progress
 GOARCH  ?= $(shell $(GO_ENV) GOARCH)
 COMMIT  ?= $(shell $(if $(wildcard .git),git describe --always --dirty --abbrev=12 --exclude '*',grep -oE '^[0-9a-f]{12}' packaging/commit) 2>/dev/null)
 RELEASE := $(shell sed -n 's/^const release = "\(.*\)"$$/\1/p' internal/cli/version.go)
-TOOLS   := $(CURDIR)/bin/tools
+TOOLS   := bin/tools
 OUT     ?= bin
 ARCHS   ?= amd64 arm64
 IMAGE   ?= docker.io/library/cloister:$(shell sed -n 's/^appVersion: //p' packaging/chart/Chart.yaml)
@@ -199,17 +199,17 @@ clean: ## delete build outputs
 	rm -rf bin internal/server/console/dist/pages web/node_modules web/tools/node_modules examples/node_modules $(GUEST) $(SSHD) $(SENTRY:.gz=.*)
 
 $(TOOLS)/protoc-gen-go: tools/go.mod
-	cd tools && GOBIN=$(TOOLS) $(GO) install tool && touch $@
+	cd tools && GOBIN='$(CURDIR)/$(TOOLS)' $(GO) install tool && touch '$(CURDIR)/$@'
 
 # Each is built alone, so that fmt-check does not wait for the linters.
 $(addprefix $(TOOLS)/,apidiff gci gofumpt golangci-lint): tools/lint/go.mod
-	cd tools/lint && GOBIN=$(TOOLS) $(GO) install $$(grep '/$(@F)$$' go.mod) && touch $@
+	cd tools/lint && GOBIN='$(CURDIR)/$(TOOLS)' $(GO) install $$(grep '/$(@F)$$' go.mod) && touch '$(CURDIR)/$@'
 
 $(TOOLS)/actionlint:
-	GOBIN=$(TOOLS) $(GO) install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+	GOBIN='$(CURDIR)/$(TOOLS)' $(GO) install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 %/$(NPM_STAMP): %/package-lock.json
 	npm --prefix $* ci --no-audit --no-fund --silent
 
 $(TOOLS)/nfpm: tools/package/go.mod
-	cd tools/package && GOBIN=$(TOOLS) GOARCH= $(GO) install tool && touch $@
+	cd tools/package && GOBIN='$(CURDIR)/$(TOOLS)' GOARCH= $(GO) install tool && touch '$(CURDIR)/$@'
