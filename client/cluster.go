@@ -43,6 +43,8 @@ type Status struct {
 	RestorePending bool          `json:"restore_pending,omitempty"`
 	// UpgradePending is true for them while sandboxes share no memory, because the cluster stays compatible with an older release.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
+	// ImageFormat, also only for them, is 1 while new images stay compatible with releases before 0.5, and otherwise 2.
+	ImageFormat int64 `json:"image_format,omitempty"`
 	// Member is set on a host that has joined a cluster. All other fields then describe only that host.
 	Member *Membership `json:"member,omitempty"`
 }

@@ -190,6 +190,8 @@ type Spec struct {
 	Owner string
 	// RootFS is the EROFS image of the root file system; it is shared and never written.
 	RootFS string
+	// LargeIDs are the sorted user and group IDs from types.ContainerIDs on that own files in RootFS. Only a container needs them.
+	LargeIDs []uint32
 	// ScratchDir is a directory on the file system that stores the guest's writes to its root.
 	ScratchDir string
 	// NetNS is the path of the network namespace that has the guest's address. Empty means no network.

@@ -59,11 +59,11 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 	if agent != nil {
 		key = hashText(digestOf(agent), key)
 	}
-	if img, ok := s.composed(ctx, key); ok {
+	if img, ok := s.composed(ctx, key); ok && (project == "" || img.belongsTo(project)) {
 		s.claim(layers...)
 		return img, nil
 	}
-	built, err := s.builds.once(ctx, "compose "+key, report, func(ctx context.Context, report func(Progress)) (Built, error) {
+	built, err := s.builds.once(ctx, "compose "+project+key, report, func(ctx context.Context, report func(Progress)) (Built, error) {
 		img, err := s.compose(ctx, under, layers, project, report)
 		if err == nil {
 			err = s.writeComposeRecord(filepath.Join(s.composedDir(), key), img.Digest)
@@ -107,7 +107,7 @@ func (s *Store) composed(ctx context.Context, key string) (Image, bool) {
 		return Image{}, false
 	}
 	img, err := s.Get(ctx, digest)
-	return img, err == nil
+	return img, err == nil && !img.Damaged
 }
 
 func readComposeRecord(path string) (string, error) {
@@ -137,17 +137,20 @@ func (s *Store) compose(ctx context.Context, base Image, layers []string, projec
 	}
 	b := &build{store: s, report: report, work: work, image: Built{Image: Image{
 		GuestDigest: base.GuestDigest, CreatedAt: time.Now().UTC(), Base: base.Digest, Layers: slices.Clone(layers),
-		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Project: project,
+		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Pulled: base.Pulled, Stacked: slices.Clone(base.Stacked), Project: project,
 	}}}
 	defer func() { err = errors.Join(err, b.close()) }()
 	report(Progress{Step: "unpack", Message: fmt.Sprintf("%d layers on top of %s", len(layers), base.Digest)})
-	if b.tree, err = b.openImage(ctx, base.Digest); err != nil {
+	if b.tree, err = b.openBase(ctx, base.Digest); err != nil {
 		return Image{}, err
 	}
 	given := nodeFilesOf(b.tree)
 	for i, layer := range layers {
 		if err := b.stack(ctx, layer); err != nil {
 			return Image{}, fmt.Errorf("layer %s: %w", layer, err)
+		}
+		if len(b.image.Stacked) < maxLayers {
+			b.image.Stacked = append(b.image.Stacked, LayerInfo{layer, s.layerBytes(layer)})
 		}
 		report(Progress{Step: "unpack", Fraction: filledShare * float64(i+1) / float64(len(layers))})
 	}
@@ -157,11 +160,12 @@ func (s *Store) compose(ctx context.Context, base Image, layers []string, projec
 	}
 	if project != "" {
 		grantAccess(b.tree)
+		b.image.Owners = []string{project}
 	}
 	if err := b.pack(ctx); err != nil {
 		return Image{}, err
 	}
-	if img, err = b.publish(); err == nil {
+	if img, err = b.publish(ctx); err == nil {
 		s.log.InfoContext(ctx, "image composed", slog.String("digest", img.Digest), slog.String("base", base.Digest),
 			slog.Int("layers", len(layers)), slog.Int64("bytes", img.Bytes))
 	}
@@ -184,6 +188,24 @@ func (b *build) openImage(ctx context.Context, digest string) (*tree.Tree, error
 		return nil, fmt.Errorf("image %s: %w", digest, err)
 	}
 	return t, nil
+}
+
+// openBase is openImage for an image whose files the build will clone. It verifies the image.
+func (b *build) openBase(ctx context.Context, digest string) (*tree.Tree, error) {
+	img, f, err := b.store.Open(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	b.release = append(b.release, f)
+	c, err := b.store.chunksOf(ctx, &img, f)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.store.checkFile(ctx, c); err != nil {
+		return nil, err
+	}
+	b.sources = append(b.sources, c)
+	return erofs.Read(ctx, f, b.store.cfg.Limits)
 }
 
 // stack applies a stored layer to the tree.
@@ -246,6 +268,9 @@ func (s *Store) pruneRecords(ctx context.Context) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(s.composedDir(), e.Name())
+		if digest, err := readComposeRecord(path); err == nil && s.catalog.get(digest) != nil {
+			continue
+		}
 		if _, ok := s.composed(ctx, e.Name()); ok {
 			continue
 		}

@@ -122,7 +122,7 @@ func TestCompose(t *testing.T) {
 	}
 	want := Image{
 		Digest: img.Digest, Bytes: img.Bytes, GuestDigest: under.GuestDigest, CreatedAt: img.CreatedAt,
-		Base: under.Digest, Layers: []string{one, two},
+		Base: under.Digest, Layers: []string{one, two}, Stacked: []LayerInfo{{one, 3072}, {two, 3072}}, Added: img.Added,
 	}
 	if diff := cmp.Diff(want, img); diff != "" {
 		t.Errorf("image (-want +got):\n%s", diff)

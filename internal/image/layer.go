@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -74,19 +76,34 @@ func (s *Store) storeLayer(f *os.File, digest string) error {
 	s.layerMu.Lock()
 	defer s.layerMu.Unlock()
 	s.fresh[digest] = time.Now()
-	if s.hasLayer(digest) {
-		return nil
+	return durable.Move(f.Name(), to) // an existing file may be damaged
+}
+
+// layerChecksum returns the CRC-32C of a layer.
+func (s *Store) layerChecksum(digest string) (uint32, error) {
+	f, err := s.openLayer(digest)
+	if err != nil {
+		return 0, err
 	}
-	return durable.Move(f.Name(), to)
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	_, err = io.Copy(sum, f)
+	return sum.Sum32(), errors.Join(err, f.Close())
 }
 
 // exhaustedIfFull maps a full disk to ErrExhausted. The message still names the file.
 func exhaustedIfFull(err error) error {
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
-		return errdefs.Exhaustedf("the disk is full: %v; free some space and try again", err)
+		return fullError{errdefs.Exhaustedf("the disk is full: %v; free some space and try again", err)}
 	}
 	return err
 }
+
+// fullError distinguishes a full disk from other exhausted resources.
+type fullError struct{ error }
+
+func (e fullError) Unwrap() error { return e.error }
+
+func isFull(err error) bool { return errors.As(exhaustedIfFull(err), new(fullError)) }
 
 // hashText returns the hex SHA-256 of a list of strings.
 func hashText(parts ...string) string {

@@ -24,9 +24,15 @@ func noise(seed byte, n int) string {
 // onTop composes an image from a layer of name -> contents.
 func onTop(t *testing.T, s *Store, under Image, files ...string) Image {
 	t.Helper()
+	return finalOnTop(t, s, "", under, files...)
+}
+
+// finalOnTop is onTop for the result of a project's build.
+func finalOnTop(t *testing.T, s *Store, project string, under Image, files ...string) Image {
+	t.Helper()
 	r := s.NewRecorder()
 	defer closeTest(t, r)
-	img, err := s.Compose(t.Context(), under.Digest, []string{record(t, r, files...)}, nil)
+	img, err := s.ComposeFinal(t.Context(), under.Digest, []string{record(t, r, files...)}, project, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +127,7 @@ func TestImportReusesImagePulledSeparately(t *testing.T) {
 		return built.Image
 	}
 	mustFetch(t, from, to, pull("one"))
-	for _, img := range []Image{pull("two"), onTop(t, from, pull("three"), "tool", "git")} {
+	for _, img := range []Image{pull("two"), finalOnTop(t, from, "default", pull("three"), "tool", "git")} {
 		if moved := mustFetch(t, from, to, img); moved > size/8 {
 			t.Errorf("%d of %d bytes were transferred", moved, img.Bytes)
 		}

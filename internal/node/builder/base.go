@@ -93,7 +93,7 @@ func baseKey(o *buildSpec) string {
 func (b *Builder) fetchBase(ctx context.Context, bd *build, o *buildSpec) (image.Built, error) {
 	key := baseKey(o)
 	if f, ok := b.base(key); ok && key != "" && !o.force {
-		if _, err := b.images.Get(ctx, f.Digest); err == nil {
+		if im, err := b.images.Get(ctx, f.Digest); err == nil && !im.Damaged {
 			bd.info(stepBase, fmt.Sprintf("CACHED base image %s, fetched at %s", f.Source, f.at.UTC().Format(time.RFC3339)))
 			return f.Built, nil
 		}

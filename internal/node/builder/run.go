@@ -116,6 +116,9 @@ func (o *buildSpec) adopt(labels map[string]string) error {
 func (r *run) result(im image.Image) buildResult {
 	guest := r.buildOnly.strip(r.guest)
 	guest.OwnHome = true
+	if r.spec.base == "" && im.Digest != r.base.Digest { // the pulled base survives only in the result
+		im.Added = min(im.Bytes, im.Added+r.base.Added)
+	}
 	r.dropImageAccount(guest.Env)
 	return buildResult{image: im, config: r.config, guest: guest, start: r.spec.start, ready: r.spec.ready, size: r.spec.size}
 }

@@ -28,7 +28,7 @@ func (u *unseeded) add(record *image.Image) (ahead <-chan struct{}) {
 		if p.record.Digest == record.Digest {
 			return nil
 		}
-		if ahead == nil && p.record.Bytes/2 <= record.Bytes && record.CommonAncestors(p.record) > 0 {
+		if ahead == nil && p.record.Bytes/2 <= record.Bytes && record.IsRelated(p.record) {
 			ahead = p.done
 		}
 	}

@@ -968,6 +968,7 @@ Status:
   behind: Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded.
   backup: Only for cluster administrators.
   upgrade_pending: Sandboxes share no memory until `cloister upgrade --finish`. Only for cluster administrators.
+  image_format: 1 while new images stay compatible with releases before 0.5, and 2 after `cloister upgrade --finish`. Only for cluster administrators.
   old_templates: Templates that `cloister template install NAME --force` moves to a newer Debian release. Only for cluster administrators.
   restore_pending: A restore is not finished. Only for cluster administrators.
 

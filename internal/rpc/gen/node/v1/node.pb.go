@@ -300,7 +300,9 @@ type RegisterResponse struct {
 	// cannot tell.
 	HonorsProjects bool `protobuf:"varint,6,opt,name=honors_projects,json=honorsProjects,proto3" json:"honors_projects,omitempty"`
 	// The server has the setting require-kvm. The node remembers it for the guests that it starts without the server.
-	RequireKvm    bool `protobuf:"varint,7,opt,name=require_kvm,json=requireKvm,proto3" json:"require_kvm,omitempty"`
+	RequireKvm bool `protobuf:"varint,7,opt,name=require_kvm,json=requireKvm,proto3" json:"require_kvm,omitempty"`
+	// As in ReportResponse.
+	ImageFormat   int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,6 +384,13 @@ func (x *RegisterResponse) GetRequireKvm() bool {
 		return x.RequireKvm
 	}
 	return false
+}
+
+func (x *RegisterResponse) GetImageFormat() int64 {
+	if x != nil {
+		return x.ImageFormat
+	}
+	return 0
 }
 
 type ReportRequest struct {
@@ -836,7 +845,9 @@ type ReportResponse struct {
 	// The version of the projects' private services; empty if there are none.
 	ServicesVersion string `protobuf:"bytes,30,opt,name=services_version,json=servicesVersion,proto3" json:"services_version,omitempty"`
 	// Comma-separated services by project. They are set only if their version differs from the node's.
-	Services      map[string]string `protobuf:"bytes,31,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Services map[string]string `protobuf:"bytes,31,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The format of the images that the node builds. 0 means 1.
+	ImageFormat   int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -932,6 +943,13 @@ func (x *ReportResponse) GetServices() map[string]string {
 		return x.Services
 	}
 	return nil
+}
+
+func (x *ReportResponse) GetImageFormat() int64 {
+	if x != nil {
+		return x.ImageFormat
+	}
+	return 0
 }
 
 // EvacuationProgress is the server's view of what would be lost with a node. A sandbox in neither list is still being copied.
@@ -1034,7 +1052,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Engine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
-	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x92\x02\n" +
+	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xb5\x02\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x03R\x05epoch\x12!\n" +
 	"\ftoken_secret\x18\x02 \x01(\fR\vtokenSecret\x123\n" +
@@ -1043,7 +1061,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\tegress_ca\x18\x05 \x01(\tR\begressCa\x12'\n" +
 	"\x0fhonors_projects\x18\x06 \x01(\bR\x0ehonorsProjects\x12\x1f\n" +
 	"\vrequire_kvm\x18\a \x01(\bR\n" +
-	"requireKvm\"\xe6\x03\n" +
+	"requireKvm\x12!\n" +
+	"\fimage_format\x18( \x01(\x03R\vimageFormat\"\xe6\x03\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x03R\x05epoch\x12)\n" +
@@ -1083,7 +1102,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12+\n" +
 	"\asandbox\x18\x04 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\x84\x04\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\"\xa7\x04\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x123\n" +
@@ -1096,7 +1115,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	" \x01(\v2\x1b.node.v1.EvacuationProgressR\n" +
 	"evacuation\x12)\n" +
 	"\x10services_version\x18\x1e \x01(\tR\x0fservicesVersion\x12A\n" +
-	"\bservices\x18\x1f \x03(\v2%.node.v1.ReportResponse.ServicesEntryR\bservices\x1a;\n" +
+	"\bservices\x18\x1f \x03(\v2%.node.v1.ReportResponse.ServicesEntryR\bservices\x12!\n" +
+	"\fimage_format\x18( \x01(\x03R\vimageFormat\x1a;\n" +
 	"\rServicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +

@@ -1,0 +1,52 @@
+package image
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+)
+
+// catalog has the records of the stored images, so that a build does not read them all. A record is replaced, never modified.
+type catalog struct {
+	load sync.Once
+
+	mu     sync.Mutex
+	images map[string]*Image
+}
+
+func (c *catalog) put(img Image) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.images == nil {
+		c.images = map[string]*Image{}
+	}
+	c.images[img.Digest] = &img
+}
+
+func (c *catalog) remove(digest string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.images, digest)
+}
+
+func (c *catalog) get(digest string) *Image {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.images[digest]
+}
+
+// records returns the stored images in no order. The caller must not modify them, or hold recordMu.
+func (s *Store) records(ctx context.Context) []*Image {
+	s.catalog.load.Do(func() {
+		s.recordMu.Lock()
+		defer s.recordMu.Unlock()
+		all, _ := s.List(ctx) // Recover reports an unreadable directory
+		for _, img := range all {
+			s.catalog.put(img)
+		}
+	})
+	s.catalog.mu.Lock()
+	defer s.catalog.mu.Unlock()
+	return slices.Collect(maps.Values(s.catalog.images))
+}

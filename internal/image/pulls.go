@@ -1,0 +1,114 @@
+package image
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+const (
+	// maxDownloads limits a node's concurrent layer downloads. One project gets half, so that its slow registry cannot block the others.
+	maxDownloads = 16
+	// siblingWait is how long a pull waits for a sibling, once it has their common layers.
+	siblingWait = 20 * time.Second
+)
+
+// pulls coordinates the pulls in flight. The zero value is ready for use.
+type pulls struct {
+	mu sync.Mutex
+	// pending is in the order of arrival.
+	pending []*pendingPull
+	// downloads has the project of each download. freed, if not nil, is closed when one ends.
+	downloads []types.Project
+	freed     chan struct{}
+}
+
+type pendingPull struct {
+	by    *build
+	image Image
+	done  chan struct{}
+}
+
+// add lists a pull. It returns an earlier one that is more closely related than the best seed, or nil. Siblings that are unpacked at the
+// same time could not share their files.
+func (ps *pulls) add(b *build, best int) (ahead *pendingPull) {
+	if b.seeds == nil {
+		return nil
+	}
+	own := &pendingPull{b, Image{Owners: b.image.Owners, SourceLayers: b.image.SourceLayers}, make(chan struct{})}
+	kinship := own.image.kinship()
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.pending {
+		if common := kinship(&p.image); common > best && own.image.mayShare(&p.image) {
+			ahead, best = p, common
+		}
+	}
+	ps.pending = append(ps.pending, own)
+	return ahead
+}
+
+// finish removes a build, if it is listed.
+func (ps *pulls) finish(b *build) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if i := slices.IndexFunc(ps.pending, func(p *pendingPull) bool { return p.by == b }); i >= 0 {
+		close(ps.pending[i].done)
+		ps.pending = slices.Delete(ps.pending, i, i+1)
+	}
+}
+
+func (p *pendingPull) hasLayer(diffID string) bool {
+	return slices.Contains(p.image.SourceLayers, diffID)
+}
+
+func (p *pendingPull) await(ctx context.Context) {
+	select {
+	case <-p.done:
+	case <-ctx.Done():
+	case <-time.After(siblingWait):
+	}
+}
+
+// acquireSlot waits until a project may start a download.
+func (ps *pulls) acquireSlot(ctx context.Context, project types.Project) (release func(), err error) {
+	for freed := ps.trySlot(project); freed != nil; freed = ps.trySlot(project) {
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return func() {
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		i := slices.Index(ps.downloads, project)
+		if ps.downloads = slices.Delete(ps.downloads, i, i+1); ps.freed != nil {
+			close(ps.freed)
+			ps.freed = nil
+		}
+	}, nil
+}
+
+// trySlot takes a slot and returns nil, or returns what to wait for.
+func (ps *pulls) trySlot(project types.Project) <-chan struct{} {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	own := 0
+	for _, p := range ps.downloads {
+		if p == project {
+			own++
+		}
+	}
+	if len(ps.downloads) < maxDownloads && own < maxDownloads/2 {
+		ps.downloads = append(ps.downloads, project)
+		return nil
+	}
+	if ps.freed == nil {
+		ps.freed = make(chan struct{})
+	}
+	return ps.freed
+}
