@@ -14,6 +14,16 @@ type BackupStatus struct {
 	Location  string    `json:"location,omitempty"`
 	// Error is why the last scheduled backup failed.
 	Error string `json:"error,omitempty"`
+	// Node is set on a host that can be backed up whole, by servers from 0.5 on.
+	Node *NodeBackup `json:"node,omitempty"`
+}
+
+// NodeBackup describes the last backup that has the data of the server's own node.
+type NodeBackup struct {
+	// CreatedAt is zero if there has been none.
+	CreatedAt time.Time `json:"created_at,omitzero"`
+	// Omitted describes each volume that could not be copied.
+	Omitted []string `json:"omitted,omitempty"`
 }
 
 // OpenBackupRequest describes a backup to create.
@@ -35,6 +45,8 @@ func (c *Client) OpenBackup(ctx context.Context, req OpenBackupRequest) (io.Read
 // RecordBackupRequest says where a backup was stored.
 type RecordBackupRequest struct {
 	Location string `json:"location"`
+	// Node is set if the backup has the node's data.
+	Node *NodeBackup `json:"node,omitempty"`
 }
 
 // RecordBackup records that a backup from [Client.OpenBackup] was stored, for the status and the metrics. It requires a client from

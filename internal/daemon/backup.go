@@ -3,15 +3,17 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"io"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
+	"github.com/cloister-dev/cloister/internal/server"
 )
 
 // newBackups returns the backup service of a control plane.
 func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 	d, cfg := s.host, s.host.cfg
-	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages}
+	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages, All: cfg.BackupAll}
 	if cfg.BackupTo != "" && cfg.BackupInterval > 0 {
 		if cfg.BackupPassphrase == "" {
 			return nil, errdefs.Invalidf("backup-to is set, and scheduled backups are encrypted: set backup-passphrase-file, or set backup-interval to 0")
@@ -29,7 +31,13 @@ func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 		return nil, fmt.Errorf("read the cluster ID: %w", err)
 	}
 	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files(), Node: d.nodeForBackup}
-	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: source.Write, Cluster: s.Cluster, Metrics: s.metrics}
+	write := func(ctx context.Context, w io.Writer, passphrase string, opt server.BackupOptions) error {
+		if err := d.awaitNode(ctx); err != nil { // the schedule starts before the node has recovered
+			return err
+		}
+		return source.Write(ctx, w, passphrase, opt)
+	}
+	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: write, HasNode: d.roles.Node && d.group == nil, Cluster: s.Cluster, Metrics: s.metrics}
 	if d.group != nil {
 		service.Shared, service.Host = s.store.Documents(serverDocuments), cfg.NodeName
 	}

@@ -241,6 +241,8 @@ type Mount struct {
 	// setgid file. An engine that cannot ensure this returns ErrUnsupported.
 	Foreign bool
 	Owner   Owner
+	// Retained is a directory with copies of deleted and replaced files, each named by OpenFile.Key. It may be empty or missing.
+	Retained string
 }
 
 // Guest is one entry of List.

@@ -34,6 +34,8 @@ func (bc commands) backupCommand() *cobra.Command {
 type created struct {
 	Location string `json:"location"`
 	Bytes    int64  `json:"bytes"`
+	// Node is set with --all.
+	Node *client.NodeBackup `json:"node,omitempty"`
 }
 
 func (bc commands) createCommand() *cobra.Command {
@@ -111,16 +113,31 @@ func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupR
 		return created{}, err
 	}
 	defer func() { _ = content.Close() }() // read-only
-	out := created{Location: "standard output"}
+	out, err := bc.store(ctx, t, content, req)
+	if err != nil {
+		return created{}, err
+	}
+	record := client.RecordBackupRequest{Location: out.Location}
+	if st, err := api.GetStatus(ctx); err == nil && st.Backup != nil && st.Backup.Node != nil { // 0.4 does not know the field
+		record.Node = out.Node
+	}
+	return out, api.RecordBackup(ctx, record)
+}
+
+// store writes a new backup to its target.
+func (bc commands) store(ctx context.Context, t *target, content io.Reader, req client.OpenBackupRequest) (_ created, err error) {
+	out, start := created{Location: "standard output"}, &head{}
 	write := func(w io.Writer) (err error) {
-		out.Bytes, err = io.Copy(w, content)
+		out.Bytes, err = io.Copy(w, io.TeeReader(content, start))
 		return err
 	}
 	if t.location == nil {
 		err = write(bc.Out)
 	} else {
 		if t.name == "" {
-			t.name = backup.Name(time.Now())
+			if t.name = backup.Name(time.Now()); req.All {
+				t.name = backup.WholeName(t.name)
+			}
 		}
 		out.Location = t.location.Path(t.name)
 		err = t.location.Put(ctx, t.name, write)
@@ -128,7 +145,10 @@ func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupR
 	if err != nil {
 		return created{}, fmt.Errorf("store the backup: %w", err)
 	}
-	return out, api.RecordBackup(ctx, client.RecordBackupRequest{Location: out.Location})
+	if req.All {
+		out.Node, err = bc.describeNode(ctx, start, req.Passphrase)
+	}
+	return out, err
 }
 
 func (bc commands) listCommand() *cobra.Command {
@@ -152,13 +172,16 @@ func (bc commands) listCommand() *cobra.Command {
 				return err
 			}
 			return bc.Print(all, func(w io.Writer) {
-				command.Row(w, "NAME", "CREATED", "SIZE", "TYPE")
+				command.Row(w, "NAME", "CREATED", "SIZE", "TYPE", "CONTENT")
 				for _, f := range all {
-					kind := "manual"
+					kind, content := "manual", "server"
+					if f.All {
+						content = "whole host"
+					}
 					if f.ScheduledBy != "" {
 						kind = "scheduled"
 					}
-					command.Row(w, f.Name, command.Ago(f.CreatedAt), command.Size(f.Bytes), kind)
+					command.Row(w, f.Name, command.Ago(f.CreatedAt), command.Size(f.Bytes), kind, content)
 				}
 			})
 		},
@@ -202,6 +225,9 @@ func contentRows(w io.Writer, c *backup.Contents) {
 		c.Keys, c.Servers, c.Members, c.Templates, c.Volumes, c.VMs))
 	if c.Node != nil {
 		command.Row(w, "node data", "templates, snapshots, paused sandboxes, volumes and VM disks: up to "+command.Size(c.Node.Bytes))
+		for _, volume := range c.Node.Omitted {
+			command.Row(w, "warning", "the backup lacks "+command.OneLine(volume))
+		}
 	}
 	if len(c.MissingImages) > 0 {
 		command.Row(w, "warning", "the files of these VM disk images are not included: "+strings.Join(c.MissingImages, ", "))

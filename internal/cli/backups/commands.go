@@ -50,6 +50,9 @@ type target struct {
 	// location is nil for standard input or output. name is empty if the command refers to the whole location.
 	location *backup.Location
 	name     string
+	// newest means that open has chosen the name. passphrase is set by read.
+	newest     bool
+	passphrase string
 }
 
 // target resolves a command's optional argument, which defaults to backup-to. The command's flags and variables override the
@@ -144,7 +147,7 @@ func (bc commands) open(ctx context.Context, t *target) (io.ReadCloser, string, 
 		if len(all) == 0 {
 			return nil, "", errdefs.NotFoundf("%s has no backups with generated names: name the file", t.location.Path(""))
 		}
-		t.name = all[len(all)-1].Name
+		t.name, t.newest = all[len(all)-1].Name, true
 		_, _ = fmt.Fprintf(bc.Err, "using the newest backup: %s\n", t.name)
 	}
 	in, err := t.location.Open(ctx, t.name)
@@ -158,7 +161,10 @@ func (bc commands) read(ctx context.Context, t *target, use func(*backup.Archive
 		return err
 	}
 	defer func() { _ = in.Close() }() // read-only
-	archive, err := backup.Open(ctx, in, func() (string, error) { return bc.passphrase(ctx, t.cfg, false) })
+	archive, err := backup.Open(ctx, in, func() (_ string, err error) {
+		t.passphrase, err = bc.passphrase(ctx, t.cfg, false)
+		return t.passphrase, err
+	})
 	if err != nil {
 		return fmt.Errorf("read %s: %w", from, err)
 	}

@@ -37,7 +37,8 @@ func (bc commands) restoreCommand() *cobra.Command {
 		Use:   "restore FILE | DIRECTORY | s3://BUCKET/PREFIX | -",
 		Short: "Restore the server from a backup",
 		Long: "Restore a backup on this host and start the server. Stop the old server first.\n\n" +
-			"For a directory or a prefix, the command restores the newest backup. It also accepts a tar archive of\n" +
+			"For a directory or a prefix, the command restores the newest backup. It stops if only an older one\n" +
+			"has the node's data that this host lacks. It also accepts a tar archive of\n" +
 			"admin.key, server and tls from a data directory.\n\n" +
 			"Nodes reconnect automatically if the server has its old address. Until `cloister restore finish`, the\n" +
 			"server deletes nothing that is newer than the backup.",
@@ -63,6 +64,9 @@ func (bc commands) restoreCommand() *cobra.Command {
 		return bc.read(c.Context(), t, func(a *backup.Archive) error {
 			if a.Manifest.DataDir != "" && !bc.namesDataDir(c) {
 				t.cfg.DataDir = a.Manifest.DataDir
+			}
+			if err := checkNewest(c.Context(), t, &a.Manifest); err != nil {
+				return err
 			}
 			return bc.restore(c.Context(), a, t.cfg, &f)
 		})

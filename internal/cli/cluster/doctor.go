@@ -103,13 +103,15 @@ func backupFindings(ctx context.Context, dataDir string) []preflight.Finding {
 		return nil
 	}
 	f := preflight.Finding{Check: "backup", Level: preflight.LevelOK, Detail: "last backup " + command.Ago(st.Backup.CreatedAt)}
-	switch {
+	switch gap, remedy := backupGap(st.Backup); {
 	case st.RestorePending:
 		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, "a restore is pending, so sandboxes of lost nodes are not recovered", "run `cloister restore finish`"
 	case st.Backup.Error != "":
 		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, "scheduled backups fail: "+st.Backup.Error, "check backup-to, and run `cloister backup create`"
 	case st.Backup.CreatedAt.IsZero():
 		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, "the server has no backup", "set backup-to, or run `cloister backup create`"
+	case gap != "":
+		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, f.Detail+", but "+gap, remedy
 	}
 	return []preflight.Finding{f}
 }

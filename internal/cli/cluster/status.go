@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -127,6 +128,9 @@ func backupRows(w io.Writer, st *client.Status) {
 	} else {
 		command.Row(w, "backup", command.Ago(b.CreatedAt)+", "+b.Location)
 	}
+	if gap, remedy := backupGap(st.Backup); gap != "" {
+		command.Row(w, "", gap+"; "+remedy)
+	}
 	if st.Backup.Error != "" {
 		command.Row(w, "", "scheduled backups fail: "+st.Backup.Error)
 	}
@@ -193,4 +197,23 @@ func memberTable(w io.Writer, m *client.Membership) {
 	}
 	command.Row(w, "servers", fmt.Sprintf("%s: %s", strings.Join(m.Servers, ", "), reach))
 	command.Row(w, "certificate", command.Expiry(m.CertificateExpiresAt)+overdueRenewal(m))
+}
+
+// backupGap describes the node's data that a server's backups lack, or returns "".
+func backupGap(b *client.BackupStatus) (gap, remedy string) {
+	const (
+		data    = "this host's volumes, snapshots and VM disks"
+		include = "set backup-all, or run `cloister backup create --all`"
+		maxLag  = 7 * 24 * time.Hour
+	)
+	switch {
+	case b.Node == nil || b.CreatedAt.IsZero():
+	case b.Node.CreatedAt.IsZero():
+		return "no backup of " + data + " is known", include
+	case b.CreatedAt.Sub(b.Node.CreatedAt) > maxLag:
+		return data + " were last backed up " + command.Ago(b.Node.CreatedAt), include
+	case len(b.Node.Omitted) > 0:
+		return "the last backup of the whole host lacks " + command.OneLine(strings.Join(b.Node.Omitted, "; ")), "remove the cause, and run `cloister backup create --all`"
+	}
+	return "", ""
 }

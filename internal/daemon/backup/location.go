@@ -28,13 +28,20 @@ const (
 
 // namePattern matches generated names. A scheduled backup's name has the start of its cluster's ID, and never the host name, which a
 // restore changes.
-var namePattern = regexp.MustCompile(`^cloister-(\d{8}T\d{6}Z)(?:-auto-([0-9a-f]{8}))?` + regexp.QuoteMeta(extension) + `$`)
+var namePattern = regexp.MustCompile(`^cloister-(\d{8}T\d{6}Z)(?:-auto-([0-9a-f]{8}))?(-all)?` + regexp.QuoteMeta(extension) + `$`)
 
 // Name returns the file name of a backup that a user creates.
 func Name(at time.Time) string { return "cloister-" + at.UTC().Format(timeLayout) + extension }
 
-func scheduledName(at time.Time, cluster string) string {
-	return "cloister-" + at.UTC().Format(timeLayout) + "-auto-" + cluster + extension
+// WholeName marks a generated name as that of a backup with the node's data.
+func WholeName(name string) string { return strings.TrimSuffix(name, extension) + "-all" + extension }
+
+func scheduledName(at time.Time, cluster string, whole bool) string {
+	name := "cloister-" + at.UTC().Format(timeLayout) + "-auto-" + cluster + extension
+	if whole {
+		return WholeName(name)
+	}
+	return name
 }
 
 // File is a backup with a generated name.
@@ -44,6 +51,8 @@ type File struct {
 	Bytes     int64     `json:"bytes"`
 	// ScheduledBy is the start of the ID of the cluster whose schedule created it, or empty if a user did.
 	ScheduledBy string `json:"scheduled_by,omitempty"`
+	// All means that its name marks it as having the node's data. Those of 0.4 have no mark.
+	All bool `json:"all,omitempty"`
 }
 
 // Location is a directory, or a prefix in an S3 bucket.
@@ -156,7 +165,7 @@ func (l *Location) List(ctx context.Context) ([]File, error) {
 	for name, size := range sizes {
 		if m := namePattern.FindStringSubmatch(name); m != nil {
 			if at, err := time.Parse(timeLayout, m[1]); err == nil {
-				out = append(out, File{Name: name, CreatedAt: at, Bytes: size, ScheduledBy: m[2]})
+				out = append(out, File{Name: name, CreatedAt: at, Bytes: size, ScheduledBy: m[2], All: m[3] != ""})
 			}
 		}
 	}

@@ -60,6 +60,8 @@ type Manifest struct {
 type NodeData struct {
 	// Bytes is the disk space that it needs without reflinks.
 	Bytes int64 `json:"bytes"`
+	// Omitted describes the volumes that could not be copied.
+	Omitted []string `json:"omitted,omitempty"`
 	// Storage and StorageSize are the host's settings of those names.
 	Storage     string `json:"storage,omitempty"`
 	StorageSize int64  `json:"storage_size,omitempty"`

@@ -87,3 +87,9 @@ func (n *nodeRestore) cleanUp(ctx context.Context) error {
 	}
 	return n.disk.Purge(context.WithoutCancel(ctx))
 }
+
+// HasNodeData reports whether a restore to a data directory would find the data of a node there.
+func HasNodeData(dataDir string) bool {
+	names := namesIn(filepath.Join(dataDir, nodeDir))
+	return slices.Contains(names, journalFile) || len(names) == 0 && loopfs.HasImage(dataDir) // the image may not be mounted
+}

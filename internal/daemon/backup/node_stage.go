@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/volume"
 )
 
 // Paths in the node's directory.
@@ -24,6 +25,9 @@ const (
 	volumesDir  = "volumes"
 	vmsDir      = "vms"
 )
+
+// maxOmitted keeps the list of omitted volumes within maxManifest.
+const maxOmitted = 20
 
 // Node is the running node of a server's host.
 type Node struct {
@@ -53,13 +57,17 @@ func (n *Node) stage(ctx context.Context, from, dir string) (*NodeData, error) {
 		// The journal may refer to what is deleted after its copy, and to what was created just before.
 		return errors.Join(linkImmutable(from, dir), n.Journal.CopyTo(ctx, filepath.Join(dir, journalFile)), linkImmutable(from, dir))
 	})
-	if err == nil {
+	omitted, incomplete := errors.AsType[volume.OmittedError](err)
+	if more := len(omitted) - maxOmitted; more > 0 {
+		omitted = append(omitted[:maxOmitted], fmt.Sprintf("%d more volumes, which the daemon's log names", more))
+	}
+	if err == nil || incomplete {
 		err = errors.Join(n.VMs.BackUp(ctx, filepath.Join(dir, vmsDir)), linkImmutable(from, dir))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("copy the node's data: %w", err)
 	}
-	return &NodeData{Bytes: diskUsage(dir), Storage: n.Storage, StorageSize: n.StorageSize}, nil
+	return &NodeData{Bytes: diskUsage(dir), Omitted: omitted, Storage: n.Storage, StorageSize: n.StorageSize}, nil
 }
 
 // checkSpace rejects copies that would fill the disk. Reflinks need no space.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,6 +31,8 @@ const (
 	lastFile = "server/last-backup.json"
 	// retryDelay is the longest delay after a scheduled backup has failed.
 	retryDelay = 5 * time.Minute
+	// wholeRetryDelay replaces it for backups with the node's data, because each attempt freezes guests.
+	wholeRetryDelay = time.Hour
 	// shortID is the length of the cluster ID in a file name.
 	shortID = 8
 )
@@ -41,8 +44,8 @@ type Schedule struct {
 	// Keep is the number of scheduled backups to retain.
 	Keep int
 	// Passphrase is called for each backup.
-	Passphrase func() (string, error)
-	Images     bool
+	Passphrase  func() (string, error)
+	Images, All bool
 }
 
 // Config has the dependencies of a Service.
@@ -57,6 +60,8 @@ type Config struct {
 	Shared documents
 	// Host is the name of this server.
 	Host string
+	// HasNode means that this host can be backed up whole.
+	HasNode bool
 }
 
 // documents is store.Documents.
@@ -90,6 +95,9 @@ func NewService(ctx context.Context, cfg Config) *Service {
 		} else if errors.Is(err, errdefs.ErrNotFound) && len(own) > 0 { // this was a single server
 			_ = cfg.Shared.Put(ctx, filepath.Base(lastFile), own) // its next term tries again
 		}
+	}
+	if s.status.Node = cmp.Or(s.status.Node, &server.NodeBackup{}); !cfg.HasNode {
+		s.status.Node = nil
 	}
 	left, _ := os.ReadDir(filepath.Join(cfg.DataDir, serverDir))
 	for _, f := range left {
@@ -125,10 +133,11 @@ func (s *Service) Status() server.BackupStatus {
 }
 
 // Record records that a backup was stored completely.
-func (s *Service) Record(ctx context.Context, location string) {
+func (s *Service) Record(ctx context.Context, location string, node *server.NodeBackup) {
 	last := server.BackupStatus{At: time.Now().UTC(), Location: location}
 	s.mu.Lock()
-	s.status.At, s.status.Location = last.At, last.Location
+	last.Node = cmp.Or(node, s.status.Node)
+	s.status.At, s.status.Location, s.status.Node = last.At, last.Location, last.Node
 	s.mu.Unlock()
 	text, err := json.Marshal(last)
 	if err == nil {
@@ -141,6 +150,9 @@ func (s *Service) Record(ctx context.Context, location string) {
 		s.cfg.Cluster.Log.LogAttrs(ctx, slog.LevelWarn, "time of the last backup not stored", cluster.ErrAttr(err))
 	}
 	s.cfg.Cluster.Emit(ctx, cluster.Event{Type: "backup_created", Message: "backup stored in " + location})
+	if node != nil && len(node.Omitted) > 0 {
+		s.cfg.Cluster.Emit(ctx, cluster.Event{Type: "backup_failed", Message: fmt.Sprintf("%s lacks %.1000s", location, strings.Join(node.Omitted, "; "))})
+	}
 }
 
 // Run creates the scheduled backups until ctx is done.
@@ -149,13 +161,19 @@ func (s *Service) Run(ctx context.Context) {
 		return
 	}
 	for {
-		wait, err := s.runOnce(ctx, time.Now())
+		wait, err := s.runOnce(ctx, time.Now(), s.cfg.All)
+		delay := retryDelay
+		if err != nil && s.cfg.All { // the server's records are still worth a backup
+			if _, alone := s.runOnce(ctx, time.Now(), false); alone == nil {
+				delay = wholeRetryDelay
+			}
+		}
 		if ctx.Err() != nil {
 			return
 		}
 		s.setError(ctx, err)
 		if err != nil {
-			wait = min(s.cfg.Interval, retryDelay)
+			wait = min(s.cfg.Interval, delay)
 		}
 		if !retry.Wait(ctx, wait) {
 			return
@@ -164,8 +182,9 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // runOnce creates a backup if one is due, deletes the oldest ones, and returns the time until the next is due. The files in the
-// location decide, so a restart or a restore neither skips nor repeats a backup.
-func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, error) {
+// location decide, so a restart or a restore neither skips nor repeats a backup. Backups with and without the node's data never replace
+// each other.
+func (s *Service) runOnce(ctx context.Context, now time.Time, whole bool) (time.Duration, error) {
 	id := s.cfg.ClusterID[:shortID]
 	all, err := s.cfg.To.List(ctx)
 	if errors.Is(err, errdefs.ErrNotFound) && !s.wroteTo.Load() {
@@ -175,10 +194,10 @@ func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, er
 		return 0, err
 	}
 	// A file from the future, after the clock was set back, would suspend the schedule.
-	own := slices.DeleteFunc(all, func(f File) bool { return f.ScheduledBy != id || f.CreatedAt.After(now) })
+	own := slices.DeleteFunc(all, func(f File) bool { return f.ScheduledBy != id || f.All != whole || f.CreatedAt.After(now) })
 	if len(own) == 0 || now.Sub(own[len(own)-1].CreatedAt) >= s.cfg.Interval {
-		name := scheduledName(now, id)
-		if err := s.create(ctx, name); err != nil {
+		name := scheduledName(now, id, whole)
+		if err := s.create(ctx, name, whole); err != nil {
 			return 0, err
 		}
 		own = append(own, File{Name: name, CreatedAt: now})
@@ -198,18 +217,25 @@ func (s *Service) runOnce(ctx context.Context, now time.Time) (time.Duration, er
 func (s *Service) noteStored(f File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if n := s.status.Node; f.All && n != nil && f.CreatedAt.After(n.CreatedAt) {
+		s.status.Node = &server.NodeBackup{CreatedAt: f.CreatedAt.UTC()}
+	}
 	if f.CreatedAt.After(s.status.At) {
 		s.status.At, s.status.Location = f.CreatedAt.UTC(), s.cfg.To.Path(f.Name)
 	}
 }
 
-func (s *Service) create(ctx context.Context, name string) error {
+func (s *Service) create(ctx context.Context, name string, whole bool) error {
 	passphrase, err := s.cfg.Passphrase()
 	if err != nil {
 		return fmt.Errorf("read the passphrase: %w", err)
 	}
+	var node *server.NodeBackup
+	opt := server.BackupOptions{Images: s.cfg.Images, All: whole, Omitted: func(omitted []string) {
+		node = &server.NodeBackup{CreatedAt: time.Now().UTC(), Omitted: omitted}
+	}}
 	if err := s.cfg.To.Put(ctx, name, func(w io.Writer) error {
-		return s.Write(ctx, w, passphrase, server.BackupOptions{Images: s.cfg.Images})
+		return s.Write(ctx, w, passphrase, opt)
 	}); err != nil {
 		return fmt.Errorf("store %s: %w", s.cfg.To.Path(name), err)
 	}
@@ -218,7 +244,7 @@ func (s *Service) create(ctx context.Context, name string) error {
 	if s.cfg.Shared != nil && filepath.IsAbs(location) {
 		location += " on " + s.cfg.Host
 	}
-	s.Record(ctx, location)
+	s.Record(ctx, location, node)
 	return nil
 }
 

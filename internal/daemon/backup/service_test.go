@@ -32,6 +32,7 @@ type scheduled struct {
 	cluster      *servertest.Cluster
 	dataDir, dir string
 	failing      atomic.Bool
+	all          bool
 	stop         func()
 }
 
@@ -48,12 +49,12 @@ func (s *scheduled) restart(t *testing.T) {
 	s.stop()
 	s.Service = backup.NewService(t.Context(), backup.Config{
 		Schedule: backup.Schedule{
-			To: must(backup.NewLocation(s.dir, nil))(t), Interval: 24 * time.Hour, Keep: 3, Passphrase: func() (string, error) { return passphrase, nil },
+			To: must(backup.NewLocation(s.dir, nil))(t), Interval: 24 * time.Hour, Keep: 3, All: s.all, Passphrase: func() (string, error) { return passphrase, nil },
 		},
 		DataDir: s.dataDir, ClusterID: "0123456789abcdef", Cluster: s.cluster.Cluster,
-		Write: func(_ context.Context, w io.Writer, _ string, _ server.BackupOptions) error {
+		Write: func(_ context.Context, w io.Writer, _ string, opt server.BackupOptions) error {
 			_, err := io.WriteString(w, "content")
-			if s.failing.Load() {
+			if s.failing.Load() && opt.All == s.all {
 				return errors.New("disk is full")
 			}
 			return err
@@ -134,7 +135,7 @@ func (d sharedDocuments) Put(_ context.Context, name string, content []byte) err
 
 func TestLastBackupOfASingleServerIsShared(t *testing.T) {
 	first, shared := newScheduled(t), sharedDocuments{}
-	backup.NewService(t.Context(), backup.Config{DataDir: first.dataDir, Cluster: first.cluster.Cluster}).Record(t.Context(), "a file")
+	backup.NewService(t.Context(), backup.Config{DataDir: first.dataDir, Cluster: first.cluster.Cluster}).Record(t.Context(), "a file", nil)
 	backup.NewService(t.Context(), backup.Config{DataDir: first.dataDir, Shared: shared})
 	if st := backup.NewService(t.Context(), backup.Config{DataDir: t.TempDir(), Shared: shared}).Status(); st.Location != "a file" {
 		t.Errorf("status on the next leader: %+v", st)
@@ -238,4 +239,17 @@ func TestCheckPath(t *testing.T) {
 			t.Errorf("CheckPath(%q) = %v, want %v", text, err, want)
 		}
 	}
+}
+
+func TestScheduleFallsBackToTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScheduled(t)
+		s.all = true
+		s.restart(t)
+		s.failing.Store(true)
+		want := []string{backup.WholeName(auto("01")), auto("04"), auto("05"), auto("06")}
+		if got := s.after(t, 121*time.Hour); !slices.Equal(got, want) || s.Status().Error == "" {
+			t.Errorf("files %q, status %+v; want %q and an error", got, s.Status(), want)
+		}
+	})
 }

@@ -95,6 +95,7 @@ type Config struct {
 	BackupInterval   time.Duration `name:"backup-interval" help:"time between scheduled backups; 0 disables them"`
 	BackupsKept      int           `name:"backups-kept" help:"number of scheduled backups to retain; backups that you create yourself are never deleted"`
 	BackupImages     bool          `name:"backup-images" help:"include the files of VM disk images in backups"`
+	BackupAll        bool          `name:"backup-all" help:"on a single server with a node, include the node's templates, snapshots, paused sandboxes, volumes and VM disks in scheduled backups"`
 
 	DefaultTemplate  string        `name:"default-template" group:"Templates" help:"template for sandboxes that specify none; the first start builds it"`
 	BaseSources      []string      `name:"base-sources" common:"yes" help:"sources of the default template, tried in order: registry reference, oci:PATH, docker-archive:PATH, dir:PATH, debian:SUITE"`

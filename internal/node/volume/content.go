@@ -145,6 +145,13 @@ func (k *Manager) open(w http.ResponseWriter, r *http.Request, do func(*request)
 	if source.ReadOnly && r.Method != http.MethodGet {
 		return errdefs.Conflictf("its host directory is offered read-only")
 	}
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		body := &gatedBody{ReadCloser: r.Body, gates: &k.gates, id: id}
+		body.enter()
+		defer body.leave()
+		r = r.Clone(r.Context())
+		r.Body = body
+	}
 	q := &request{w: w, r: r, query: r.URL.Query(), partials: k.newPartials(id), foreign: source.Foreign}
 	defer q.partials.close()
 	text := q.query.Get("path")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,37 +19,91 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
-// copyTries limits the copies of a volume that an upload or a new sandbox changes meanwhile.
-const copyTries = 3
+const (
+	// copyTries limits the copies of a volume that a new sandbox changes meanwhile.
+	copyTries = 3
+	// maxArchivedPath and maxArchivedAttrs limit a file's path and attributes, in bytes, so that they fit into a tar header.
+	maxArchivedPath, maxArchivedAttrs = 60 << 10, 512 << 10
+)
+
+// OmittedError describes each volume that is missing from an otherwise complete copy.
+type OmittedError []string
+
+func (e OmittedError) Error() string { return "the copy lacks " + strings.Join(e, "; ") }
 
 // CopyVolumes copies the node's own directory to a new one, for a backup of the host. Each volume is from one moment. whileIdle must call do
 // while no sandbox writes to the volume. needsOrigin has the volumes in which paused sandboxes know files by their identity.
-// Errors: ErrConflict if a volume keeps changing.
+// Errors: OmittedError.
 func (k *Manager) CopyVolumes(ctx context.Context, to string, needsOrigin map[types.VolumeID]bool, whileIdle func(id types.VolumeID, do func() error) error) error {
 	entries, err := os.ReadDir(k.cfg.Dir)
 	if err = errors.Join(ignoreGone(err), os.Mkdir(to, 0o700)); err != nil {
 		return err
 	}
+	var omitted OmittedError
 	for _, e := range entries {
-		id, from := types.VolumeID(e.Name()), filepath.Join(k.cfg.Dir, e.Name())
+		id, from, target := types.VolumeID(e.Name()), filepath.Join(k.cfg.Dir, e.Name()), filepath.Join(to, e.Name())
 		switch {
 		case e.Type().IsRegular() && !strings.HasPrefix(e.Name(), "."): // records and labels
-			err = copyRecord(from, filepath.Join(to, e.Name()))
+			err = ignoreGone(copyRecord(from, target))
 		case id.Valid() && !exists(filepath.Join(from, unfinished)):
-			for range copyTries {
-				if err = whileIdle(id, func() error { return k.copyVolume(ctx, from, filepath.Join(to, e.Name()), needsOrigin[id]) }); !errors.Is(err, errdefs.ErrConflict) {
-					break
-				}
+			failure := k.copyIdle(ctx, id, to, needsOrigin[id], whileIdle)
+			if failure == nil {
+				continue
 			}
-		}
-		if err != nil && !exists(from) { // removed meanwhile
-			err = os.RemoveAll(filepath.Join(to, e.Name()))
+			if err = errors.Join(os.RemoveAll(target), context.Cause(ctx)); err == nil && exists(from) { // otherwise it was removed meanwhile
+				k.cfg.Log.WarnContext(ctx, "volume not backed up", slog.String("volume_id", string(id)), slog.Any("err", failure))
+				omitted = append(omitted, fmt.Sprintf("volume %s: %.300s", id, failure.Error()))
+			}
 		}
 		if err != nil {
 			return fmt.Errorf("copy volume %s: %w", e.Name(), err)
 		}
 	}
+	if len(omitted) > 0 {
+		return omitted
+	}
 	return nil
+}
+
+// copyIdle copies a volume into a directory while neither the file API nor a sandbox writes to it.
+func (k *Manager) copyIdle(ctx context.Context, id types.VolumeID, to string, needsOrigin bool, whileIdle func(types.VolumeID, func() error) error) (err error) {
+	defer k.HoldWrites(ctx, id)()
+	from, target := filepath.Join(k.cfg.Dir, string(id)), filepath.Join(to, string(id))
+	for range copyTries {
+		if err = whileIdle(id, func() error { return k.copyVolume(ctx, from, target, needsOrigin) }); !errors.Is(err, errdefs.ErrConflict) {
+			break
+		}
+	}
+	for _, record := range findPartials(k.cfg.Dir)[id] { // so that the restored node deletes the unfinished uploads
+		err = errors.Join(err, copyRecord(record, filepath.Join(to, filepath.Base(record))))
+	}
+	if err != nil {
+		return err
+	}
+	return Source{Dir: target}.inRoot(func(root *os.Root) error { return backup.Walk(ctx, root, checkArchivable) })
+}
+
+// checkArchivable rejects a file that would fail the whole archive.
+func checkArchivable(_ context.Context, dir *os.Root, info fs.FileInfo, name string) error {
+	if len(name) > maxArchivedPath {
+		return errdefs.Invalidf("directories are nested too deeply")
+	}
+	if !info.IsDir() && !info.Mode().IsRegular() {
+		return nil
+	}
+	f, err := dir.Open(filepath.Base(name))
+	if err != nil {
+		return err
+	}
+	attrs, err := backup.Attrs(f)
+	size := 0
+	for attr, value := range attrs {
+		size += 3*len(attr) + len(value) + 32 // escaped, in a PAX record
+	}
+	if size > maxArchivedAttrs {
+		err = errdefs.Invalidf("its extended attributes exceed %s", types.FormatBytes(maxArchivedAttrs))
+	}
+	return errors.Join(err, f.Close())
 }
 
 func copyRecord(from, to string) error {
@@ -86,7 +141,7 @@ func (k *Manager) copyVolume(ctx context.Context, from, to string, needsOrigin b
 		}
 	}
 	if after, lookErr := lastChange(ctx, files); lookErr != nil || !after.Equal(before) {
-		return errors.Join(errdefs.Conflictf("its files changed during the copy: try again when its uploads have finished"), lookErr)
+		return errors.Join(errdefs.Conflictf("its files changed during the copy"), lookErr)
 	}
 	return err
 }

@@ -59,6 +59,7 @@ type Manager struct {
 	// drop signals that there are backups to delete.
 	drop    chan struct{}
 	backups *backupScheduler
+	gates   gates
 
 	// mountMu is held while a disk is mounted, so that it is mounted once.
 	mountMu sync.Mutex

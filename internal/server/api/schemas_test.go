@@ -75,6 +75,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.CreatedWorkshop]():           "CreatedWorkshop",
 	reflect.TypeFor[client.FinishRestoreRequest]():      "FinishRestore",
 	reflect.TypeFor[client.RecordBackupRequest]():       "RecordBackup",
+	reflect.TypeFor[client.NodeBackup]():                "NodeBackup",
 	reflect.TypeFor[client.Restore]():                   "Restore",
 	reflect.TypeFor[client.RestoreDifference]():         "RestoreDifference",
 	reflect.TypeFor[client.WebhookDelivery]():           "Delivery",

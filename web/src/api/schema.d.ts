@@ -3229,6 +3229,7 @@ export interface components {
             /** @description Why the last scheduled backup failed. */
             error?: string;
             location?: string;
+            node?: components["schemas"]["NodeBackup"];
         };
         /** @description Confirms the user's identity before a second factor is set up. */
         BeginSecondFactor: {
@@ -4395,6 +4396,16 @@ export interface components {
             vms?: number;
             warm: number;
         };
+        /** @description The last backup with the data of the server's own node. Only a single server with a node has one. */
+        NodeBackup: {
+            /**
+             * Format: date-time
+             * @description Absent if there has been none.
+             */
+            created_at?: string;
+            /** @description The volumes that could not be copied, each with the cause. */
+            omitted?: string[];
+        };
         /** @description The sandboxes, templates and snapshots that depend on the sentry of an older gVisor version. */
         Outdated: {
             /** @description Includes what items omits: everything beyond 1000 of each kind, and other projects if the request selects one. */
@@ -4644,6 +4655,7 @@ export interface components {
         /** @description Where a backup was stored. */
         RecordBackup: {
             location: string;
+            node?: components["schemas"]["NodeBackup"];
         };
         /** @description Options for recovering a sandbox. */
         RecoverSandbox: {

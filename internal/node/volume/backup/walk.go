@@ -42,11 +42,13 @@ func walk(ctx context.Context, root *os.Root, at string, visit Visit) error {
 		if err == nil {
 			err = visit(ctx, root, info, at+name)
 		}
-		if err == nil && info.IsDir() {
+		if err != nil { // only here, or each level of a deep tree would repeat the path
+			err = fmt.Errorf("read %.200q: %w", at+name, err)
+		} else if info.IsDir() {
 			err = below(ctx, root, name, at, visit)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("read %q: %w", at+name, err)
+			return err
 		}
 	}
 	return nil

@@ -55,6 +55,11 @@ BackupStatus:
   created_at: Absent if there has been no backup.
   error: Why the last scheduled backup failed.
 
+NodeBackup:
+  _: The last backup with the data of the server's own node. Only a single server with a node has one.
+  created_at: Absent if there has been none.
+  omitted: The volumes that could not be copied, each with the cause.
+
 BeginSecondFactor:
   _: Confirms the user's identity before a second factor is set up.
   password: The user's current password.

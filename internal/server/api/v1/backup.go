@@ -107,7 +107,7 @@ func (h *backupHandler) record(w http.ResponseWriter, r *http.Request) error {
 	if body.Location == "" || len(body.Location) > maxLocation {
 		return errdefs.Invalidf("location has %d bytes: must have 1 to %d", len(body.Location), maxLocation)
 	}
-	h.backups.Record(r.Context(), body.Location)
+	h.backups.Record(r.Context(), body.Location, (*server.NodeBackup)(body.Node))
 	return httpio.Empty(w)
 }
 

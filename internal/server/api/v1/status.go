@@ -50,7 +50,7 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 	}
 	if h.backups != nil && httpio.CallerOf(r).Rights.May("/v1/restore", "") { // cluster administrators
 		last := h.backups.Status()
-		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error}, h.cluster.Restoring.Load()
+		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error, Node: (*client.NodeBackup)(last.Node)}, h.cluster.Restoring.Load()
 		out.UpgradePending, out.OldTemplates = h.nodes.UpgradePending(), h.templates.Old(r.Context())
 	}
 	return httpio.JSON(w, http.StatusOK, out)
