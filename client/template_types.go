@@ -55,6 +55,8 @@ type TemplateBuild struct {
 	Source          string        `json:"source,omitempty"`
 	CreatedAt       time.Time     `json:"created_at"`
 	FinishedAt      time.Time     `json:"finished_at,omitzero"`
+	// AddedBytes is the part of ImageBytes that the build's node did not share with earlier images.
+	AddedBytes int64 `json:"added_bytes,omitempty"`
 }
 
 // GuestSettings are the defaults of every process in a sandbox.

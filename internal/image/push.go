@@ -248,7 +248,11 @@ func (p *pushing) registry(ctx context.Context, img v1.Image) error {
 	ctx, watch := p.store.newWatch(ctx, ref.Context().RegistryStr(), p.request.Restrictions)
 	defer watch.stop()
 	p.reportMessage("contacting " + ref.Context().RegistryStr())
-	options := remoteOptions(ctx, watch, loginOf(p.request.Restrictions, p.request.Username, p.request.Password))
+	auth, err := loginOf(ctx, watch, ref.Context(), Request{Username: p.request.Username, Password: p.request.Password, Restrictions: p.request.Restrictions})
+	if err != nil {
+		return registryError(ctx, "push", err)
+	}
+	options := remoteOptions(ctx, watch, auth)
 	return registryError(ctx, "push", remote.Write(ref, img, options...))
 }
 

@@ -10,31 +10,76 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 )
 
-// Resolve returns the digest of the manifest that a registry has for the request's only source. Errors: as for Build.
-func (s *Store) Resolve(ctx context.Context, req Request) (string, error) {
+// Resolved describes an image in its registry.
+type Resolved struct {
+	// Digest is that of the manifest or index.
+	Digest string
+	// Layers has the compressed size of each layer by digest. Manifests is the value for Request.Manifests.
+	Layers    map[string]int64
+	Manifests map[string][]byte
+}
+
+// Resolve looks up the request's only source. Without withLayers, it returns only the digest, which Docker Hub does not count as a pull.
+// Errors: as for Build.
+func (s *Store) Resolve(ctx context.Context, req Request, withLayers bool) (out Resolved, err error) {
 	if len(req.Sources) != 1 {
-		return "", errdefs.Invalidf("%d sources: expected one image reference", len(req.Sources))
+		return out, errdefs.Invalidf("%d sources: expected one image reference", len(req.Sources))
 	}
-	ref, err := name.ParseReference(strings.TrimPrefix(req.Sources[0], "docker://"))
+	ref, err := parseReference(req.Sources[0])
 	if err != nil {
-		return "", errdefs.Invalidf("image reference %.300q: %v", req.Sources[0], err)
+		return out, err
 	}
-	ctx, watch := s.newWatch(ctx, ref.Context().RegistryStr(), req.Restrictions)
-	defer watch.stop()
-	options := remoteOptions(ctx, watch, loginOf(req.Restrictions, req.Username, req.Password))
-	if head, err := remote.Head(ref, options...); err == nil { // Docker Hub does not count it as a pull
-		return head.Digest.String(), nil
-	}
-	got, err := remote.Get(ref, options...) // some registries omit the digest from a HEAD, whose errors have no message either
-	switch err = registryError(ctx, "pull", err); {
-	case err == nil:
-		return got.Digest.String(), nil
-	case !errors.Is(err, errdefs.ErrDenied) || ctx.Err() != nil: // a denial by outbound-hosts cancels ctx
-		return "", err
+	blocked := false
+	err = s.withRegistry(ctx, ref, pullSpec{req, lookupWait, func(string) {}}, func(ctx context.Context, from *session) (err error) {
+		out, err = from.resolve(withLayers)
+		blocked = ctx.Err() != nil // a denial by outbound-hosts cancels ctx
+		return err
+	})
+	switch {
+	case !errors.Is(err, errdefs.ErrDenied) || blocked:
+		return out, err
 	case req.Username != "":
-		return "", fmt.Errorf("%w; the project's credentials are those of %q, and `cloister secret rotate` replaces them", err, req.Username)
+		return out, fmt.Errorf("%w; the project's credentials are those of %q, and `cloister secret rotate` replaces them", err, req.Username)
 	}
-	return "", fmt.Errorf("%w; `cloister secret create NAME --registry %s --username USER` stores them for the project", err, ref.Context().RegistryStr())
+	return out, fmt.Errorf("%w; `cloister secret create NAME --registry %s --username USER` stores them for the project", err, ref.Context().RegistryStr())
+}
+
+func parseReference(source string) (name.Reference, error) {
+	ref, err := name.ParseReference(strings.TrimPrefix(source, imagename.Prefix))
+	if err != nil {
+		return nil, errdefs.Invalidf("image reference %.300q: %v", source, err)
+	}
+	return ref, nil
+}
+
+func (s *session) resolve(withLayers bool) (Resolved, error) {
+	if withLayers {
+		s.retries.manifests = map[string][]byte{}
+	} else if head, err := remote.Head(s.ref, s.options...); err == nil {
+		return Resolved{Digest: head.Digest.String()}, nil
+	}
+	got, err := remote.Get(s.ref, s.options...) // some registries omit the digest from a HEAD, whose errors have no message either
+	if err != nil {
+		return Resolved{}, err
+	}
+	out := Resolved{Digest: got.Digest.String(), Layers: map[string]int64{}, Manifests: s.retries.manifests}
+	if !withLayers {
+		return out, nil
+	}
+	img, err := got.Image()
+	if err != nil {
+		return out, err
+	}
+	manifest, err := img.Manifest()
+	if err != nil {
+		return out, err
+	}
+	const maxLayers = 256
+	for _, l := range manifest.Layers[:min(len(manifest.Layers), maxLayers)] {
+		out.Layers[l.Digest.String()] = min(max(l.Size, 0), 1<<40)
+	}
+	return out, nil
 }

@@ -186,6 +186,14 @@ type Build struct {
 	// ImageDigest is the content address (sha256:...) of the root file system.
 	ImageDigest string `json:"image_digest,omitempty"`
 	ImageBytes  int64  `json:"image_bytes,omitempty"`
+	// AddedBytes is the part of the image that its node did not have before. It is nil in builds before 0.5.
+	AddedBytes *int64 `json:"added_bytes,omitempty"`
+	// Parts has the sizes of the image's large layers and of its remainder, by abbreviated digest. A quota counts each part once.
+	Parts map[string]int64 `json:"parts,omitempty"`
+	// Origin is set if the image can be pulled again.
+	Origin *Origin `json:"origin,omitempty"`
+	// RetryAt is set if a registry's rate limit has failed the build.
+	RetryAt time.Time `json:"retry_at,omitzero"`
 	// Checkpoint is empty if the build has only a root file system.
 	Checkpoint      CheckpointKind `json:"checkpoint,omitempty"`
 	CheckpointBytes int64          `json:"checkpoint_bytes,omitempty"`
@@ -210,6 +218,16 @@ type Build struct {
 	Secure     bool      `json:"secure,omitempty"`
 	CreatedAt  time.Time `json:"created_at"`
 	FinishedAt time.Time `json:"finished_at,omitzero"`
+}
+
+// Origin describes how to pull the image of a build again. It is immutable.
+type Origin struct {
+	// Source is an image name with a digest. It is empty until the build is ready.
+	Source string `json:"source,omitempty"`
+	// By is the role of the build's caller.
+	By KeyRole `json:"by,omitempty"`
+	// Tools means that the build has installed missing tools.
+	Tools bool `json:"tools,omitempty"`
 }
 
 // Build returns the build with the given ID, or the one into which that was merged.

@@ -101,6 +101,7 @@ type Config struct {
 	BaseSources      []string      `name:"base-sources" common:"yes" help:"sources of the default template, tried in order: registry reference, oci:PATH, docker-archive:PATH, dir:PATH, debian:SUITE"`
 	BaseTools        bool          `name:"base-tools" help:"after building the default template from debian:SUITE, add Node.js, npm, gcc and make to it in the background"`
 	ImageDirs        []string      `name:"image-dirs" help:"host directories that API callers may build templates from and push them to, with dir:PATH, oci:PATH and docker-archive:PATH; root on the server may use any directory; only the server's value applies"`
+	RegistryMirrors  []string      `name:"registry-mirrors" help:"mirrors that a node tries in order before a registry, as REGISTRY=[http://]HOST[:PORT][/PATH], such as docker.io=mirror.lan:5000"`
 	RegistryTimeout  time.Duration `name:"registry-timeout" help:"how long to wait for a registry's response before trying the next source"`
 	RegistryUsername string        `name:"registry-username" help:"user name for the registry of base-sources"`
 	RegistryPassword string        `name:"registry-password" secret:"true" help:"password or token for the registry of base-sources"`

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 )
 
 // validate returns all errors, each with the setting, its value and the remedy.
@@ -123,6 +124,11 @@ func (c *Config) validateSizes() error {
 		least(filepath.IsAbs(dir), "image-dirs", strconv.Quote(dir), "absolute paths, such as /srv/images")
 		least(clean != "/" && !within(clean, c.DataDir) && !within(c.DataDir, clean), "image-dirs", strconv.Quote(dir),
 			"dedicated image directories, because callers can read and write them")
+	}
+	for _, mirror := range c.RegistryMirrors {
+		if _, err := imagename.ParseMirror(mirror); err != nil {
+			errs = append(errs, fmt.Errorf("registry-mirrors: %w", err))
+		}
 	}
 	for _, host := range c.OutboundHosts {
 		least(isHost(host), "outbound-hosts", strconv.Quote(host), "HOST or HOST:PORT, such as registry.lan:5000")

@@ -362,6 +362,6 @@ func (s *fakeServer) lastLoad() *agentv1.Load {
 
 var errTest = errors.New("as the test wants it")
 
-func (*fakeImages) Resolve(context.Context, image.Request) (string, error) {
-	return "", errdefs.Unsupportedf("the fake has no registry")
+func (*fakeImages) Resolve(context.Context, image.Request, bool) (image.Resolved, error) {
+	return image.Resolved{}, errdefs.Unsupportedf("the fake has no registry")
 }

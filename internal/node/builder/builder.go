@@ -57,14 +57,14 @@ type Builder struct {
 	files   *files
 	measure func(err error, began time.Time)
 	log     *slog.Logger
-	slots   chan struct{} // has one element for each running build
+	// A build without steps is in pulls until it needs a sandbox.
+	builds, pulls *lane
 
 	proxyEnv map[string]string
 
 	mu       sync.Mutex
 	byID     map[string]*build
 	inFlight map[*build]struct{}
-	byOwner  map[string]int        // counts the builds that run or wait
 	order    []string              // oldest first
 	bases    map[string]cachedBase // by baseKey
 	claims   map[string]stepClaim  // by claimKey
@@ -74,8 +74,9 @@ type Builder struct {
 func New(cfg Config, d Deps) *Builder {
 	return &Builder{
 		node: cfg.Node, host: d.Host, images: d.Images, holds: d.Holds, files: newFiles(cfg.FilesDir), measure: d.Measure, log: d.Logger,
-		slots: make(chan struct{}, cfg.MaxBuilds), byID: map[string]*build{}, inFlight: map[*build]struct{}{}, bases: map[string]cachedBase{},
-		byOwner: map[string]int{}, claims: map[string]stepClaim{}, proxyEnv: cfg.ProxyEnv,
+		builds: newLane("builds", cfg.MaxBuilds), pulls: newLane("pulls", max(minPulls, cfg.MaxBuilds)),
+		byID: map[string]*build{}, inFlight: map[*build]struct{}{}, bases: map[string]cachedBase{},
+		claims: map[string]stepClaim{}, proxyEnv: cfg.ProxyEnv,
 	}
 }
 
@@ -153,7 +154,11 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 	if !mine {
 		return &agentv1.BuildResponse{BuildId: bd.id}, nil
 	}
-	if err := b.startBuild(bd, o.cache, o.base, func(ctx context.Context) (buildResult, error) { return b.execute(ctx, bd, o) }); err != nil {
+	first := b.builds
+	if o.plain() {
+		first = b.pulls
+	}
+	if err := b.startBuild(bd, first, o.cache, o.base, func(ctx context.Context) (buildResult, error) { return b.execute(ctx, bd, o) }); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
 	return &agentv1.BuildResponse{BuildId: bd.id}, nil
@@ -163,13 +168,19 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 var errCancelled = errors.New("cancelled")
 
 // startBuild runs a build in the background. owner is its project. The image input, if there is one, is pinned while it waits and runs.
-func (b *Builder) startBuild(bd *build, owner, input string, work func(context.Context) (buildResult, error)) error {
+func (b *Builder) startBuild(bd *build, first *lane, owner, input string, work func(context.Context) (buildResult, error)) error {
 	b.holds.Hold(input)
 	started := b.host.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		bd.cancelWith(cancel)
-		out, err := b.runQueued(ctx, bd, owner, work)
+		bd.slot.owner = owner
+		var out buildResult
+		err := bd.enter(ctx, first)
+		if err == nil {
+			out, err = work(ctx)
+		}
+		bd.slot.release()
 		b.holds.Release(input)
 		b.host.Released()
 		if cause := context.Cause(ctx); cause != nil && err != nil {
@@ -193,38 +204,6 @@ func (b *Builder) startBuild(bd *build, owner, input string, work func(context.C
 
 // pushOwner is the owner of all pushes, which have no project.
 const pushOwner = "(push)"
-
-// count adds to the number of an owner's builds, running or waiting, and returns the new number.
-func (b *Builder) count(owner string, by int) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	n := b.byOwner[owner] + by
-	if b.byOwner[owner] = n; n == 0 {
-		delete(b.byOwner, owner)
-	}
-	return n
-}
-
-// runQueued waits for a build slot and then does the work. An owner's only build skips the queue, because other owners' builds may take hours.
-func (b *Builder) runQueued(ctx context.Context, bd *build, owner string, work func(context.Context) (buildResult, error)) (buildResult, error) {
-	only := b.count(owner, 1) == 1
-	defer b.count(owner, -1)
-	select {
-	case b.slots <- struct{}{}:
-	default:
-		if only {
-			return work(ctx)
-		}
-		bd.info("", fmt.Sprintf("waiting: this node is at its limit of %d concurrent builds", cap(b.slots)))
-		select {
-		case b.slots <- struct{}{}:
-		case <-ctx.Done():
-			return buildResult{}, context.Cause(ctx)
-		}
-	}
-	defer func() { <-b.slots }()
-	return work(ctx)
-}
 
 // CancelBuild cancels a build in progress and waits for its cleanup.
 func (b *Builder) CancelBuild(ctx context.Context, req *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error) {

@@ -39,17 +39,6 @@ func (b *Builder) DescribeImage(ctx context.Context, req *agentv1.DescribeImageR
 	}, nil
 }
 
-// ResolveImage returns the digest of an image name in its registry.
-func (b *Builder) ResolveImage(ctx context.Context, req *agentv1.ResolveImageRequest) (*agentv1.ResolveImageResponse, error) {
-	digest, err := b.images.Resolve(ctx, image.Request{
-		Sources: []string{req.GetSource()}, Username: req.GetRegistryUsername(), Password: req.GetRegistryPassword(), Restrictions: askerOf(req.GetAskedBy()),
-	})
-	if err != nil {
-		return nil, wire.ToConnectError(err)
-	}
-	return &agentv1.ResolveImageResponse{Digest: digest}, nil
-}
-
 func toWireConfig(im *image.Built) *agentv1.ImageConfig {
 	c := &im.Config
 	return &agentv1.ImageConfig{Source: im.Source, Entrypoint: c.Entrypoint, Cmd: c.Cmd, Labels: c.Labels}

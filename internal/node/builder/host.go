@@ -82,7 +82,7 @@ type describer interface {
 	Inspect(ctx context.Context, digest string, read func(*tree.Tree) error) error
 	InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error
 	Describe(ctx context.Context, r image.Request) (image.Built, error)
-	Resolve(ctx context.Context, r image.Request) (string, error)
+	Resolve(ctx context.Context, r image.Request, withLayers bool) (image.Resolved, error)
 	Recorded(ctx context.Context, digest string) (image.Built, error)
 }
 

@@ -7,6 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
@@ -34,6 +37,9 @@ type buildResult struct {
 	ready      string
 	size       types.Resources
 	done       string // the final log message
+	// origin and originTools are those of GetBuildResponse.
+	origin      string
+	originTools bool
 }
 
 // stepError records the step at which a build failed. Its text is that of the wrapped error.
@@ -65,6 +71,7 @@ type build struct {
 	id       string
 	template types.TemplateID
 	done     chan struct{} // closed when the build has finished
+	slot     slot          // only the build's goroutine uses it
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced with each change
@@ -82,6 +89,8 @@ type build struct {
 	out      buildResult
 	mask     recipe.Mask
 	endedAt  time.Time
+	// retryAfter is set if a rate limit has failed the build.
+	retryAfter time.Duration
 }
 
 func newBuild(id string, template types.TemplateID) *build {
@@ -130,6 +139,9 @@ func (b *build) report(p image.Progress) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	fraction := b.from + (b.to-b.from)*min(1, max(0, p.Fraction))
+	if p.Step == "pull" { // a message about a retry has no fraction
+		fraction = max(fraction, b.progress)
+	}
 	hasNew := p.Message != "" || p.Step != b.step || fraction-b.progress >= 0.01 || fraction < b.progress
 	if !hasNew {
 		return
@@ -207,6 +219,7 @@ func (b *build) finish(out buildResult, err error) {
 	defer b.mu.Unlock()
 	if err != nil {
 		b.state, b.err, b.failed = agentv1.BuildState_BUILD_STATE_FAILED, b.mask.Apply(err.Error()), stepOf(err)
+		b.retryAfter = errdefs.RetryAfter(err)
 		b.last("error", b.failed, "build failed: "+err.Error())
 	} else {
 		b.state, b.out, b.progress = agentv1.BuildState_BUILD_STATE_READY, out, 1
@@ -242,9 +255,13 @@ func (b *build) since(from, limit int) (resp *agentv1.GetBuildResponse, hasNew b
 	}
 	if b.state == agentv1.BuildState_BUILD_STATE_READY {
 		resp.Config, resp.Engine = b.out.config, string(b.out.engine)
+		resp.Origin, resp.OriginTools = b.out.origin, b.out.originTools
 		resp.Guest = wire.GuestToWire(b.out.guest)
 		resp.StartCommand, resp.ReadyCommand = b.out.start, b.out.ready
 		resp.Resources = wire.ResourcesToWire(b.out.size)
+	}
+	if b.retryAfter > 0 {
+		resp.RetryAfter = durationpb.New(b.retryAfter)
 	}
 	return resp, from < len(b.entries) || b.state != agentv1.BuildState_BUILD_STATE_BUILDING, b.changed
 }

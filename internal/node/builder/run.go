@@ -95,6 +95,9 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 		return buildResult{}, err
 	}
 	out, err := r.finalize(ctx)
+	if o.plain() && out.checkpoint == nil {
+		out.origin, out.originTools = base.Resolved, len(r.layers) > 0
+	}
 	return out, failedAt(stepFinalize, err)
 }
 
@@ -259,6 +262,9 @@ func (r *run) step(ctx context.Context, s recipe.Step, after types.GuestSettings
 
 // openSandbox starts the sandbox that steps run in.
 func (r *run) openSandbox(ctx context.Context, layers []string, engine types.Engine) error {
+	if err := r.bd.enter(ctx, r.builds); err != nil {
+		return err
+	}
 	im, err := r.compose(ctx, layers)
 	if err != nil {
 		return err

@@ -52,6 +52,7 @@ func (r *run) lookUpStep(ctx context.Context, i int) (layer string, cached bool,
 			return layer, cached, nil
 		}
 		r.closeSandbox() // the other build may need its capacity
+		r.bd.slot.release()
 		r.bd.info(strconv.Itoa(i+1), fmt.Sprintf("waiting for build %s, which runs the same step: %s", c.by.id, wire.Clip(stepText(r.spec.steps[i]), 100)))
 		select {
 		case <-c.done:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -118,6 +119,8 @@ type registryWire struct {
 	Username           string `json:"username"`
 	Password           string `json:"password"`
 	ServiceAccountJSON string `json:"serviceAccountJson"`
+	AWSAccessKeyID     string `json:"awsAccessKeyId"`
+	AWSSecretAccessKey string `json:"awsSecretAccessKey"`
 }
 
 // startBuild starts a registered build.
@@ -187,8 +190,14 @@ func (b *startBuildBody) registry(out *templates.Recipe) error {
 		}
 		out.RegistryUsername, out.RegistryPassword = "_json_key", login.ServiceAccountJSON
 	case "aws":
-		return errdefs.Unsupportedf("fromImageRegistry of type aws is not supported: use type registry with the username AWS and " +
-			"the password that `aws ecr get-login-password` prints")
+		if login.AWSAccessKeyID == "" || login.AWSSecretAccessKey == "" {
+			return errdefs.Invalidf("fromImageRegistry of type aws requires awsAccessKeyId and awsSecretAccessKey")
+		}
+		registry, path, _ := strings.Cut(withoutPlatform(b.FromImage), "/")
+		if _, _, ok := imagename.ECR(registry); !ok || path == "" { // any other registry would receive the key as a password
+			return errdefs.Invalidf("fromImage %.200q: a login of type aws needs an image in ECR, such as ACCOUNT.dkr.ecr.REGION.amazonaws.com/app:1", b.FromImage)
+		}
+		out.RegistryUsername, out.RegistryPassword = login.AWSAccessKeyID, login.AWSSecretAccessKey
 	default:
 		return errdefs.Invalidf("fromImageRegistry type %.40q: must be registry, gcp or aws", login.Type)
 	}

@@ -1020,6 +1020,7 @@ Template:
 
 TemplateBuild:
   _: One build of a template.
+  added_bytes: The part of `image_bytes` that the build's node did not share with earlier images.
   state: {enum: [waiting, building, ready, failed]}
   failed_step: A step number starting at 1, `base` or `finalize`.
   checkpoint:

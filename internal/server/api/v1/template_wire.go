@@ -1,6 +1,8 @@
 package v1
 
 import (
+	"cmp"
+
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
@@ -30,7 +32,7 @@ func templateBuildToWire(b types.Build) client.TemplateBuild {
 		Checkpoint: string(b.Checkpoint), CheckpointBytes: b.CheckpointBytes, Resources: resourcesToWire(b.Resources),
 		Guest:        client.GuestSettings{Env: b.Guest.Env, User: b.Guest.User, WorkDir: b.Guest.WorkDir},
 		StartCommand: b.StartCommand, ReadyCommand: b.ReadyCommand, Source: b.Source,
-		CreatedAt: b.CreatedAt, FinishedAt: b.FinishedAt,
+		CreatedAt: b.CreatedAt, FinishedAt: b.FinishedAt, AddedBytes: *cmp.Or(b.AddedBytes, &b.ImageBytes),
 	}
 }
 

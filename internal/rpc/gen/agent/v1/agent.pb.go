@@ -5093,8 +5093,12 @@ type ResolveImageRequest struct {
 	RegistryUsername string `protobuf:"bytes,2,opt,name=registry_username,json=registryUsername,proto3" json:"registry_username,omitempty"`
 	RegistryPassword string `protobuf:"bytes,3,opt,name=registry_password,json=registryPassword,proto3" json:"registry_password,omitempty"`
 	AskedBy          string `protobuf:"bytes,4,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Also read the manifest. Nodes before 0.5 ignore it.
+	WithLayers bool `protobuf:"varint,5,opt,name=with_layers,json=withLayers,proto3" json:"with_layers,omitempty"`
+	// As in BuildRequest.
+	Cache         string `protobuf:"bytes,6,opt,name=cache,proto3" json:"cache,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResolveImageRequest) Reset() {
@@ -5155,9 +5159,26 @@ func (x *ResolveImageRequest) GetAskedBy() string {
 	return ""
 }
 
+func (x *ResolveImageRequest) GetWithLayers() bool {
+	if x != nil {
+		return x.WithLayers
+	}
+	return false
+}
+
+func (x *ResolveImageRequest) GetCache() string {
+	if x != nil {
+		return x.Cache
+	}
+	return ""
+}
+
 type ResolveImageResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Digest string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// With with_layers: the layers with their compressed sizes, and the value for BuildRequest.manifests.
+	Layers        []*ImageLayer     `protobuf:"bytes,2,rep,name=layers,proto3" json:"layers,omitempty"`
+	Manifests     map[string][]byte `protobuf:"bytes,3,rep,name=manifests,proto3" json:"manifests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5199,6 +5220,188 @@ func (x *ResolveImageResponse) GetDigest() string {
 	return ""
 }
 
+func (x *ResolveImageResponse) GetLayers() []*ImageLayer {
+	if x != nil {
+		return x.Layers
+	}
+	return nil
+}
+
+func (x *ResolveImageResponse) GetManifests() map[string][]byte {
+	if x != nil {
+		return x.Manifests
+	}
+	return nil
+}
+
+type ImageLayer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageLayer) Reset() {
+	*x = ImageLayer{}
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageLayer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageLayer) ProtoMessage() {}
+
+func (x *ImageLayer) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageLayer.ProtoReflect.Descriptor instead.
+func (*ImageLayer) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *ImageLayer) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *ImageLayer) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type EstimatePullRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A registry reference, and its layers from ResolveImage.
+	Source string        `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Layers []*ImageLayer `protobuf:"bytes,2,rep,name=layers,proto3" json:"layers,omitempty"`
+	// As in BuildRequest.
+	Cache         string `protobuf:"bytes,3,opt,name=cache,proto3" json:"cache,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EstimatePullRequest) Reset() {
+	*x = EstimatePullRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EstimatePullRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EstimatePullRequest) ProtoMessage() {}
+
+func (x *EstimatePullRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EstimatePullRequest.ProtoReflect.Descriptor instead.
+func (*EstimatePullRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *EstimatePullRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *EstimatePullRequest) GetLayers() []*ImageLayer {
+	if x != nil {
+		return x.Layers
+	}
+	return nil
+}
+
+func (x *EstimatePullRequest) GetCache() string {
+	if x != nil {
+		return x.Cache
+	}
+	return ""
+}
+
+type EstimatePullResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The compressed size of the layers that the node lacks.
+	DownloadBytes int64 `protobuf:"varint,1,opt,name=download_bytes,json=downloadBytes,proto3" json:"download_bytes,omitempty"`
+	// The disk space that the pull is expected to need.
+	DiskBytes     int64 `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EstimatePullResponse) Reset() {
+	*x = EstimatePullResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EstimatePullResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EstimatePullResponse) ProtoMessage() {}
+
+func (x *EstimatePullResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EstimatePullResponse.ProtoReflect.Descriptor instead.
+func (*EstimatePullResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *EstimatePullResponse) GetDownloadBytes() int64 {
+	if x != nil {
+		return x.DownloadBytes
+	}
+	return 0
+}
+
+func (x *EstimatePullResponse) GetDiskBytes() int64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
 type DescribeImageResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Config *ImageConfig           `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
@@ -5213,7 +5416,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +5428,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +5441,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -5287,7 +5490,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5502,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5515,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -5407,7 +5610,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5622,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5635,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Sandbox) GetId() string {
@@ -5728,7 +5931,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +5943,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5956,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -5801,7 +6004,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5813,7 +6016,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5826,7 +6029,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -5893,7 +6096,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +6108,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +6121,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -5992,7 +6195,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6004,7 +6207,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6220,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -6219,7 +6422,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6231,7 +6434,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6244,7 +6447,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -6270,7 +6473,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6282,7 +6485,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6295,7 +6498,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetRequest) GetId() string {
@@ -6314,7 +6517,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +6529,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +6542,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -6358,7 +6561,7 @@ type CancelCreateRequest struct {
 
 func (x *CancelCreateRequest) Reset() {
 	*x = CancelCreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6370,7 +6573,7 @@ func (x *CancelCreateRequest) String() string {
 func (*CancelCreateRequest) ProtoMessage() {}
 
 func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6383,7 +6586,7 @@ func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateRequest.ProtoReflect.Descriptor instead.
 func (*CancelCreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CancelCreateRequest) GetReservation() uint64 {
@@ -6401,7 +6604,7 @@ type CancelCreateResponse struct {
 
 func (x *CancelCreateResponse) Reset() {
 	*x = CancelCreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6413,7 +6616,7 @@ func (x *CancelCreateResponse) String() string {
 func (*CancelCreateResponse) ProtoMessage() {}
 
 func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6426,7 +6629,7 @@ func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateResponse.ProtoReflect.Descriptor instead.
 func (*CancelCreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 type KillRequest struct {
@@ -6443,7 +6646,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6455,7 +6658,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6468,7 +6671,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6509,7 +6712,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6521,7 +6724,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +6737,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *KillResponse) GetLoad() *Load {
@@ -6559,7 +6762,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6571,7 +6774,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6584,7 +6787,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6624,7 +6827,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6636,7 +6839,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6649,7 +6852,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -6669,7 +6872,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6884,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6897,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -6720,7 +6923,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6935,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6745,7 +6948,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -6766,7 +6969,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6981,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +6994,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -6817,7 +7020,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6829,7 +7032,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6842,7 +7045,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -6863,7 +7066,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6875,7 +7078,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6888,7 +7091,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -6913,7 +7116,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +7128,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +7141,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 type EgressLogRequest struct {
@@ -6953,7 +7156,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6965,7 +7168,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6978,7 +7181,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -7023,7 +7226,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7035,7 +7238,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7048,7 +7251,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -7144,7 +7347,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7156,7 +7359,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7372,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -7190,7 +7393,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7405,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7418,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -7256,7 +7459,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7471,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7484,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -7349,7 +7552,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7361,7 +7564,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7374,7 +7577,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -7395,7 +7598,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7407,7 +7610,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7420,7 +7623,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -7458,7 +7661,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +7673,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7483,7 +7686,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7530,7 +7733,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +7745,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7555,7 +7758,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7613,14 +7816,16 @@ type BuildRequest struct {
 	Sdk bool `protobuf:"varint,24,opt,name=sdk,proto3" json:"sdk,omitempty"`
 	// With sdk, the variables of ENV steps that the template retains: all, none or non-secret. Empty is all, with a warning. Only nodes
 	// that announce the capability "build_env" omit variables.
-	BuildEnv      string `protobuf:"bytes,25,opt,name=build_env,json=buildEnv,proto3" json:"build_env,omitempty"`
+	BuildEnv string `protobuf:"bytes,25,opt,name=build_env,json=buildEnv,proto3" json:"build_env,omitempty"`
+	// Responses that the registry has just given for the source. The node does not request them again, because registries count that as a pull.
+	Manifests     map[string][]byte `protobuf:"bytes,30,rep,name=manifests,proto3" json:"manifests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7632,7 +7837,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +7850,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -7823,6 +8028,13 @@ func (x *BuildRequest) GetBuildEnv() string {
 	return ""
 }
 
+func (x *BuildRequest) GetManifests() map[string][]byte {
+	if x != nil {
+		return x.Manifests
+	}
+	return nil
+}
+
 type BuildStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// COPY, ENV, RUN, WORKDIR or USER. For nodes that announce build stages, also STAGE, COPY_FROM, UNPACK or RUN_MOUNT.
@@ -7837,7 +8049,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7849,7 +8061,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7862,7 +8074,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *BuildStep) GetType() string {
@@ -7902,7 +8114,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7914,7 +8126,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7927,7 +8139,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -7950,7 +8162,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8174,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8187,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -8033,14 +8245,24 @@ type GetBuildResponse struct {
 	Resources    *Resources   `protobuf:"bytes,15,opt,name=resources,proto3" json:"resources,omitempty"`
 	Config       *ImageConfig `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
 	// The engine that ran the start command and saved the checkpoint; empty for gVisor.
-	Engine        string `protobuf:"bytes,17,opt,name=engine,proto3" json:"engine,omitempty"`
+	Engine string `protobuf:"bytes,17,opt,name=engine,proto3" json:"engine,omitempty"`
+	// The layers that the image was built from, with their unpacked sizes. Nodes before 0.5 send neither this nor the following fields.
+	Layers []*ImageLayer `protobuf:"bytes,30,rep,name=layers,proto3" json:"layers,omitempty"`
+	// The part of image_bytes that the node did not have before.
+	AddedBytes *int64 `protobuf:"varint,31,opt,name=added_bytes,json=addedBytes,proto3,oneof" json:"added_bytes,omitempty"`
+	// NAME@DIGEST, if the result is only that image of a registry, with or without tools.
+	Origin string `protobuf:"bytes,32,opt,name=origin,proto3" json:"origin,omitempty"`
+	// With origin: the build has installed tools.
+	OriginTools bool `protobuf:"varint,33,opt,name=origin_tools,json=originTools,proto3" json:"origin_tools,omitempty"`
+	// For a build that a registry's rate limit has failed: when to try again.
+	RetryAfter    *durationpb.Duration `protobuf:"bytes,34,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8274,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8065,7 +8287,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -8187,6 +8409,41 @@ func (x *GetBuildResponse) GetEngine() string {
 	return ""
 }
 
+func (x *GetBuildResponse) GetLayers() []*ImageLayer {
+	if x != nil {
+		return x.Layers
+	}
+	return nil
+}
+
+func (x *GetBuildResponse) GetAddedBytes() int64 {
+	if x != nil && x.AddedBytes != nil {
+		return *x.AddedBytes
+	}
+	return 0
+}
+
+func (x *GetBuildResponse) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *GetBuildResponse) GetOriginTools() bool {
+	if x != nil {
+		return x.OriginTools
+	}
+	return false
+}
+
+func (x *GetBuildResponse) GetRetryAfter() *durationpb.Duration {
+	if x != nil {
+		return x.RetryAfter
+	}
+	return nil
+}
+
 type RemoveTemplateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TemplateId    string                 `protobuf:"bytes,1,opt,name=template_id,json=templateId,proto3" json:"template_id,omitempty"`
@@ -8197,7 +8454,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8209,7 +8466,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8222,7 +8479,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -8247,7 +8504,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8259,7 +8516,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8272,7 +8529,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 type ListTemplateImagesRequest struct {
@@ -8283,7 +8540,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8295,7 +8552,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8308,7 +8565,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 type ListTemplateImagesResponse struct {
@@ -8320,7 +8577,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8589,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8602,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -8366,7 +8623,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8378,7 +8635,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8391,7 +8648,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -8409,14 +8666,16 @@ func (x *TemplateImage) GetTemplateIds() []string {
 }
 
 type ListUnusedImagesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The disk space that pulls are about to need.
+	NeedBytes     int64 `protobuf:"varint,1,opt,name=need_bytes,json=needBytes,proto3" json:"need_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8687,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,20 +8700,31 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+}
+
+func (x *ListUnusedImagesRequest) GetNeedBytes() int64 {
+	if x != nil {
+		return x.NeedBytes
+	}
+	return 0
 }
 
 type ListUnusedImagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Least recently used first. It is empty unless the node is low on disk space.
-	ImageDigests  []string `protobuf:"bytes,1,rep,name=image_digests,json=imageDigests,proto3" json:"image_digests,omitempty"`
+	ImageDigests []string `protobuf:"bytes,1,rep,name=image_digests,json=imageDigests,proto3" json:"image_digests,omitempty"`
+	// The node is nearly full, or would be after need_bytes. It then accepts EvictImageRequest.pullable.
+	Tight bool `protobuf:"varint,2,opt,name=tight,proto3" json:"tight,omitempty"`
+	// As in Load.
+	DiskPressure  string `protobuf:"bytes,3,opt,name=disk_pressure,json=diskPressure,proto3" json:"disk_pressure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8736,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8749,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8487,6 +8757,20 @@ func (x *ListUnusedImagesResponse) GetImageDigests() []string {
 		return x.ImageDigests
 	}
 	return nil
+}
+
+func (x *ListUnusedImagesResponse) GetTight() bool {
+	if x != nil {
+		return x.Tight
+	}
+	return false
+}
+
+func (x *ListUnusedImagesResponse) GetDiskPressure() string {
+	if x != nil {
+		return x.DiskPressure
+	}
+	return ""
 }
 
 type EvictImageRequest struct {
@@ -8499,14 +8783,18 @@ type EvictImageRequest struct {
 	// The node's registration with the caller. After a newer one, the node evicts nothing.
 	Epoch int64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// The name of a copy of the image that must be complete in the bucket.
-	BucketCopy    string `protobuf:"bytes,5,opt,name=bucket_copy,json=bucketCopy,proto3" json:"bucket_copy,omitempty"`
+	BucketCopy string `protobuf:"bytes,5,opt,name=bucket_copy,json=bucketCopy,proto3" json:"bucket_copy,omitempty"`
+	// The image can be pulled again, so a node that is nearly full needs no other copy.
+	Pullable bool `protobuf:"varint,6,opt,name=pullable,proto3" json:"pullable,omitempty"`
+	// As in ListUnusedImagesRequest.
+	NeedBytes     int64 `protobuf:"varint,7,opt,name=need_bytes,json=needBytes,proto3" json:"need_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8518,7 +8806,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8531,7 +8819,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -8569,18 +8857,34 @@ func (x *EvictImageRequest) GetBucketCopy() string {
 	return ""
 }
 
+func (x *EvictImageRequest) GetPullable() bool {
+	if x != nil {
+		return x.Pullable
+	}
+	return false
+}
+
+func (x *EvictImageRequest) GetNeedBytes() int64 {
+	if x != nil {
+		return x.NeedBytes
+	}
+	return 0
+}
+
 type EvictImageResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Evicted bool                   `protobuf:"varint,1,opt,name=evicted,proto3" json:"evicted,omitempty"`
 	// As in Load, measured after the eviction.
-	LowDisk       bool `protobuf:"varint,2,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
+	LowDisk bool `protobuf:"varint,2,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
+	// As in ListUnusedImagesResponse.
+	Tight         bool `protobuf:"varint,3,opt,name=tight,proto3" json:"tight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8592,7 +8896,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8605,7 +8909,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -8618,6 +8922,13 @@ func (x *EvictImageResponse) GetEvicted() bool {
 func (x *EvictImageResponse) GetLowDisk() bool {
 	if x != nil {
 		return x.LowDisk
+	}
+	return false
+}
+
+func (x *EvictImageResponse) GetTight() bool {
+	if x != nil {
+		return x.Tight
 	}
 	return false
 }
@@ -8635,7 +8946,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8647,7 +8958,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8660,7 +8971,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -8692,7 +9003,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8704,7 +9015,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8717,7 +9028,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
 }
 
 type ListImageCopiesRequest struct {
@@ -8728,7 +9039,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8740,7 +9051,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8753,7 +9064,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
 }
 
 type ListImageCopiesResponse struct {
@@ -8766,7 +9077,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8778,7 +9089,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8791,7 +9102,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -8810,7 +9121,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8822,7 +9133,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8835,7 +9146,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -8853,7 +9164,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8865,7 +9176,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8878,7 +9189,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{131}
 }
 
 type Load struct {
@@ -8913,7 +9224,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8925,7 +9236,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8938,7 +9249,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -9066,7 +9377,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9078,7 +9389,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9402,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -9505,14 +9816,34 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
 	"\x14DescribeImageRequest\x12\x18\n" +
 	"\asources\x18\x01 \x03(\tR\asources\x12!\n" +
-	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\xa2\x01\n" +
+	"\fimage_digest\x18\x02 \x01(\tR\vimageDigest\"\xd9\x01\n" +
 	"\x13ResolveImageRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12+\n" +
 	"\x11registry_username\x18\x02 \x01(\tR\x10registryUsername\x12+\n" +
 	"\x11registry_password\x18\x03 \x01(\tR\x10registryPassword\x12\x19\n" +
-	"\basked_by\x18\x04 \x01(\tR\aaskedBy\".\n" +
+	"\basked_by\x18\x04 \x01(\tR\aaskedBy\x12\x1f\n" +
+	"\vwith_layers\x18\x05 \x01(\bR\n" +
+	"withLayers\x12\x14\n" +
+	"\x05cache\x18\x06 \x01(\tR\x05cache\"\xe7\x01\n" +
 	"\x14ResolveImageResponse\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\tR\x06digest\"\xb7\x02\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12,\n" +
+	"\x06layers\x18\x02 \x03(\v2\x14.agent.v1.ImageLayerR\x06layers\x12K\n" +
+	"\tmanifests\x18\x03 \x03(\v2-.agent.v1.ResolveImageResponse.ManifestsEntryR\tmanifests\x1a<\n" +
+	"\x0eManifestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\":\n" +
+	"\n" +
+	"ImageLayer\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"q\n" +
+	"\x13EstimatePullRequest\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12,\n" +
+	"\x06layers\x18\x02 \x03(\v2\x14.agent.v1.ImageLayerR\x06layers\x12\x14\n" +
+	"\x05cache\x18\x03 \x01(\tR\x05cache\"\\\n" +
+	"\x14EstimatePullResponse\x12%\n" +
+	"\x0edownload_bytes\x18\x01 \x01(\x03R\rdownloadBytes\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x02 \x01(\x03R\tdiskBytes\"\xb7\x02\n" +
 	"\x15DescribeImageResponse\x12-\n" +
 	"\x06config\x18\x01 \x01(\v2\x15.agent.v1.ImageConfigR\x06config\x12:\n" +
 	"\x03env\x18\x02 \x03(\v2(.agent.v1.DescribeImageResponse.EnvEntryR\x03env\x12#\n" +
@@ -9737,7 +10068,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\fLogsResponse\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xd6\b\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xd9\t\n" +
 	"\fBuildRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12\x18\n" +
@@ -9768,13 +10099,17 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\asecrets\x18\x16 \x03(\v2#.agent.v1.BuildRequest.SecretsEntryR\asecrets\x12\x16\n" +
 	"\x06shared\x18\x17 \x01(\bR\x06shared\x12\x10\n" +
 	"\x03sdk\x18\x18 \x01(\bR\x03sdk\x12\x1b\n" +
-	"\tbuild_env\x18\x19 \x01(\tR\bbuildEnv\x1a9\n" +
+	"\tbuild_env\x18\x19 \x01(\tR\bbuildEnv\x12C\n" +
+	"\tmanifests\x18\x1e \x03(\v2%.agent.v1.BuildRequest.ManifestsEntryR\tmanifests\x1a9\n" +
 	"\vRunEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fSecretsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"h\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eManifestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"h\n" +
 	"\tBuildStep\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12\x1d\n" +
@@ -9787,7 +10122,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\bbuild_id\x18\x01 \x01(\tR\abuildId\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x05R\x06offset\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xfd\x04\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xd8\x06\n" +
 	"\x10GetBuildResponse\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.agent.v1.BuildStateR\x05state\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1a\n" +
@@ -9810,7 +10145,15 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\rready_command\x18\x0e \x01(\tR\freadyCommand\x121\n" +
 	"\tresources\x18\x0f \x01(\v2\x13.agent.v1.ResourcesR\tresources\x12-\n" +
 	"\x06config\x18\x10 \x01(\v2\x15.agent.v1.ImageConfigR\x06config\x12\x16\n" +
-	"\x06engine\x18\x11 \x01(\tR\x06engine\"[\n" +
+	"\x06engine\x18\x11 \x01(\tR\x06engine\x12,\n" +
+	"\x06layers\x18\x1e \x03(\v2\x14.agent.v1.ImageLayerR\x06layers\x12$\n" +
+	"\vadded_bytes\x18\x1f \x01(\x03H\x00R\n" +
+	"addedBytes\x88\x01\x01\x12\x16\n" +
+	"\x06origin\x18  \x01(\tR\x06origin\x12!\n" +
+	"\forigin_tools\x18! \x01(\bR\voriginTools\x12:\n" +
+	"\vretry_after\x18\" \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"retryAfterB\x0e\n" +
+	"\f_added_bytes\"[\n" +
 	"\x15RemoveTemplateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12!\n" +
@@ -9821,20 +10164,28 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06images\x18\x01 \x03(\v2\x17.agent.v1.TemplateImageR\x06images\"J\n" +
 	"\rTemplateImage\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12!\n" +
-	"\ftemplate_ids\x18\x02 \x03(\tR\vtemplateIds\"\x19\n" +
-	"\x17ListUnusedImagesRequest\"?\n" +
+	"\ftemplate_ids\x18\x02 \x03(\tR\vtemplateIds\"8\n" +
+	"\x17ListUnusedImagesRequest\x12\x1d\n" +
+	"\n" +
+	"need_bytes\x18\x01 \x01(\x03R\tneedBytes\"z\n" +
 	"\x18ListUnusedImagesResponse\x12#\n" +
-	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\"\xab\x01\n" +
+	"\rimage_digests\x18\x01 \x03(\tR\fimageDigests\x12\x14\n" +
+	"\x05tight\x18\x02 \x01(\bR\x05tight\x12#\n" +
+	"\rdisk_pressure\x18\x03 \x01(\tR\fdiskPressure\"\xe6\x01\n" +
 	"\x11EvictImageRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12$\n" +
 	"\x05peers\x18\x02 \x03(\v2\x0e.agent.v1.PeerR\x05peers\x12\x16\n" +
 	"\x06copies\x18\x03 \x01(\x05R\x06copies\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x03R\x05epoch\x12\x1f\n" +
 	"\vbucket_copy\x18\x05 \x01(\tR\n" +
-	"bucketCopy\"I\n" +
+	"bucketCopy\x12\x1a\n" +
+	"\bpullable\x18\x06 \x01(\bR\bpullable\x12\x1d\n" +
+	"\n" +
+	"need_bytes\x18\a \x01(\x03R\tneedBytes\"_\n" +
 	"\x12EvictImageResponse\x12\x18\n" +
 	"\aevicted\x18\x01 \x01(\bR\aevicted\x12\x19\n" +
-	"\blow_disk\x18\x02 \x01(\bR\alowDisk\"g\n" +
+	"\blow_disk\x18\x02 \x01(\bR\alowDisk\x12\x14\n" +
+	"\x05tight\x18\x03 \x01(\bR\x05tight\"g\n" +
 	"\x15StoreImageCopyRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12\x19\n" +
 	"\bbuild_id\x18\x02 \x01(\tR\abuildId\x12\x10\n" +
@@ -9904,7 +10255,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xe6\x1c\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\xb5\x1d\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x12M\n" +
 	"\fCancelCreate\x12\x1d.agent.v1.CancelCreateRequest\x1a\x1e.agent.v1.CancelCreateResponse\x122\n" +
@@ -9932,7 +10283,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0fListImageCopies\x12 .agent.v1.ListImageCopiesRequest\x1a!.agent.v1.ListImageCopiesResponse\x12V\n" +
 	"\x0fRemoveImageCopy\x12 .agent.v1.RemoveImageCopyRequest\x1a!.agent.v1.RemoveImageCopyResponse\x12P\n" +
 	"\rDescribeImage\x12\x1e.agent.v1.DescribeImageRequest\x1a\x1f.agent.v1.DescribeImageResponse\x12M\n" +
-	"\fResolveImage\x12\x1d.agent.v1.ResolveImageRequest\x1a\x1e.agent.v1.ResolveImageResponse\x128\n" +
+	"\fResolveImage\x12\x1d.agent.v1.ResolveImageRequest\x1a\x1e.agent.v1.ResolveImageResponse\x12M\n" +
+	"\fEstimatePull\x12\x1d.agent.v1.EstimatePullRequest\x1a\x1e.agent.v1.EstimatePullResponse\x128\n" +
 	"\x05Pause\x12\x16.agent.v1.PauseRequest\x1a\x17.agent.v1.PauseResponse\x12;\n" +
 	"\x06Resume\x12\x17.agent.v1.ResumeRequest\x1a\x18.agent.v1.ResumeResponse\x12A\n" +
 	"\bSnapshot\x12\x19.agent.v1.SnapshotRequest\x1a\x1a.agent.v1.SnapshotResponse\x12A\n" +
@@ -9973,7 +10325,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 152)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -10057,82 +10409,87 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*DescribeImageRequest)(nil),         // 79: agent.v1.DescribeImageRequest
 	(*ResolveImageRequest)(nil),          // 80: agent.v1.ResolveImageRequest
 	(*ResolveImageResponse)(nil),         // 81: agent.v1.ResolveImageResponse
-	(*DescribeImageResponse)(nil),        // 82: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 83: agent.v1.Resources
-	(*Sandbox)(nil),                      // 84: agent.v1.Sandbox
-	(*RecoveryPoint)(nil),                // 85: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 86: agent.v1.EgressRules
-	(*Ports)(nil),                        // 87: agent.v1.Ports
-	(*CreateRequest)(nil),                // 88: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 89: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 90: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 91: agent.v1.GetResponse
-	(*CancelCreateRequest)(nil),          // 92: agent.v1.CancelCreateRequest
-	(*CancelCreateResponse)(nil),         // 93: agent.v1.CancelCreateResponse
-	(*KillRequest)(nil),                  // 94: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 95: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 96: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 97: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 98: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 99: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 100: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 101: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 102: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 103: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 104: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 105: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 106: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 107: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 108: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 109: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 110: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 111: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 112: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 113: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 114: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 115: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 116: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 117: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 118: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 119: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 120: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 121: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 122: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 123: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 124: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 125: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 126: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 127: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 128: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 129: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 130: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 131: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 132: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 133: agent.v1.Load
-	(*HostProblem)(nil),                  // 134: agent.v1.HostProblem
-	nil,                                  // 135: agent.v1.Storage.ParametersEntry
-	nil,                                  // 136: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 137: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 138: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 139: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 140: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 141: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 142: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 143: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 144: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 145: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 146: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 147: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 148: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 149: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 150: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 151: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 152: google.protobuf.Duration
+	(*ImageLayer)(nil),                   // 82: agent.v1.ImageLayer
+	(*EstimatePullRequest)(nil),          // 83: agent.v1.EstimatePullRequest
+	(*EstimatePullResponse)(nil),         // 84: agent.v1.EstimatePullResponse
+	(*DescribeImageResponse)(nil),        // 85: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 86: agent.v1.Resources
+	(*Sandbox)(nil),                      // 87: agent.v1.Sandbox
+	(*RecoveryPoint)(nil),                // 88: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 89: agent.v1.EgressRules
+	(*Ports)(nil),                        // 90: agent.v1.Ports
+	(*CreateRequest)(nil),                // 91: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 92: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 93: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 94: agent.v1.GetResponse
+	(*CancelCreateRequest)(nil),          // 95: agent.v1.CancelCreateRequest
+	(*CancelCreateResponse)(nil),         // 96: agent.v1.CancelCreateResponse
+	(*KillRequest)(nil),                  // 97: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 98: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 99: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 100: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 101: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 102: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 103: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 104: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 105: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 106: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 107: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 108: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 109: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 110: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 111: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 112: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 113: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 114: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 115: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 116: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 117: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 118: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 119: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 120: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 121: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 122: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 123: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 124: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 125: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 126: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 127: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 128: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 129: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 130: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 131: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 132: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 133: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 134: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 135: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 136: agent.v1.Load
+	(*HostProblem)(nil),                  // 137: agent.v1.HostProblem
+	nil,                                  // 138: agent.v1.Storage.ParametersEntry
+	nil,                                  // 139: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 140: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 141: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 142: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 143: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 144: agent.v1.ResolveImageResponse.ManifestsEntry
+	nil,                                  // 145: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 146: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 147: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 148: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 149: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 150: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 151: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 152: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 153: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 154: agent.v1.BuildRequest.ManifestsEntry
+	nil,                                  // 155: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 156: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 157: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	151, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	152, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	156, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	157, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -10141,251 +10498,259 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	135, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	138, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	151, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	156, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	152, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	157, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.MountVolumeRequest.mount:type_name -> agent.v1.VolumeMount
-	84,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	87,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
 	34,  // 20: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	83,  // 21: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	136, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	86,  // 21: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	139, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	57,  // 23: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	84,  // 24: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	84,  // 26: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	87,  // 24: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	140, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	87,  // 26: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	57,  // 27: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	58,  // 28: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	152, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	152, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	152, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	157, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	157, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	157, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	39,  // 32: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	133, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	136, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	39,  // 34: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	34,  // 35: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	138, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	84,  // 37: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	84,  // 38: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 39: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	84,  // 40: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 41: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	84,  // 42: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 43: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	133, // 44: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	84,  // 45: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	152, // 46: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	141, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	87,  // 37: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	87,  // 38: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 39: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	87,  // 40: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 41: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	87,  // 42: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 43: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	136, // 44: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	87,  // 45: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	157, // 46: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
 	54,  // 47: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	133, // 48: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	136, // 48: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
 	1,   // 49: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	83,  // 50: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	151, // 51: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	86,  // 50: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	156, // 51: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
 	58,  // 52: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	139, // 53: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	142, // 53: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
 	59,  // 54: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
 	58,  // 55: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
 	1,   // 56: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	84,  // 57: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 58: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	152, // 59: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	83,  // 60: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
-	84,  // 61: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 62: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
-	84,  // 63: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 64: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	87,  // 57: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 58: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	157, // 59: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	86,  // 60: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	87,  // 61: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 62: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	87,  // 63: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 64: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
 	1,   // 65: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
 	57,  // 66: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	84,  // 67: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 68: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	87,  // 67: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 68: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
 	58,  // 69: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	83,  // 70: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	86,  // 70: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
 	78,  // 71: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	140, // 72: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	78,  // 73: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	141, // 74: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	83,  // 75: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	2,   // 76: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	83,  // 77: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	142, // 78: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	151, // 79: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	151, // 80: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	151, // 81: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	1,   // 82: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	151, // 83: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	1,   // 84: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	152, // 85: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	152, // 86: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	87,  // 87: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	31,  // 88: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	86,  // 89: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	85,  // 90: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	151, // 91: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	151, // 92: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	151, // 93: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
-	1,   // 94: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	83,  // 95: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	143, // 96: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	144, // 97: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	152, // 98: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	58,  // 99: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	1,   // 100: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	34,  // 101: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	87,  // 102: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	145, // 103: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	31,  // 104: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	86,  // 105: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	84,  // 106: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 107: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	84,  // 108: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	133, // 109: agent.v1.KillResponse.load:type_name -> agent.v1.Load
-	152, // 110: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	84,  // 111: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	146, // 112: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	84,  // 113: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	86,  // 114: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	84,  // 115: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	151, // 116: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	151, // 117: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	105, // 118: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	151, // 119: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	151, // 120: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	151, // 121: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	108, // 122: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	151, // 123: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	151, // 124: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	147, // 125: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	111, // 126: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 127: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	114, // 128: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	83,  // 129: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	78,  // 130: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	148, // 131: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	58,  // 132: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	86,  // 133: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	149, // 134: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	152, // 135: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 136: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	111, // 137: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 138: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	57,  // 139: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	83,  // 140: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	78,  // 141: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	122, // 142: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	34,  // 143: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	150, // 144: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	83,  // 145: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	83,  // 146: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	134, // 147: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 148: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	88,  // 149: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	92,  // 150: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
-	90,  // 151: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	94,  // 152: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	96,  // 153: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	98,  // 154: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	100, // 155: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	104, // 156: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	102, // 157: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	107, // 158: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	110, // 159: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	113, // 160: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	116, // 161: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	72,  // 162: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	74,  // 163: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	76,  // 164: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	118, // 165: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	120, // 166: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	123, // 167: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	125, // 168: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	127, // 169: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	129, // 170: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	131, // 171: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	79,  // 172: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	80,  // 173: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
-	60,  // 174: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	62,  // 175: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	66,  // 176: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	68,  // 177: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	63,  // 178: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	70,  // 179: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	35,  // 180: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	37,  // 181: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	40,  // 182: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	42,  // 183: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	44,  // 184: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	46,  // 185: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	48,  // 186: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	55,  // 187: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	50,  // 188: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	52,  // 189: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 190: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 191: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 192: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 193: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 194: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 195: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	32,  // 196: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
-	29,  // 197: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 198: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 199: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	89,  // 200: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	93,  // 201: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
-	91,  // 202: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	95,  // 203: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	97,  // 204: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	99,  // 205: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	101, // 206: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	106, // 207: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	103, // 208: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	109, // 209: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	112, // 210: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	115, // 211: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	117, // 212: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	73,  // 213: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	75,  // 214: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	77,  // 215: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	119, // 216: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	121, // 217: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	124, // 218: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	126, // 219: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	128, // 220: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	130, // 221: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	132, // 222: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	82,  // 223: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	81,  // 224: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
-	61,  // 225: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	65,  // 226: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	67,  // 227: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	69,  // 228: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	64,  // 229: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	71,  // 230: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	36,  // 231: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	38,  // 232: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	41,  // 233: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	43,  // 234: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	45,  // 235: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	47,  // 236: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	49,  // 237: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	56,  // 238: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	51,  // 239: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	53,  // 240: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 241: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 242: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 243: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 244: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 245: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 246: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	33,  // 247: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
-	30,  // 248: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 249: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 250: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	200, // [200:251] is the sub-list for method output_type
-	149, // [149:200] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	143, // 72: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	82,  // 73: agent.v1.ResolveImageResponse.layers:type_name -> agent.v1.ImageLayer
+	144, // 74: agent.v1.ResolveImageResponse.manifests:type_name -> agent.v1.ResolveImageResponse.ManifestsEntry
+	82,  // 75: agent.v1.EstimatePullRequest.layers:type_name -> agent.v1.ImageLayer
+	78,  // 76: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	145, // 77: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	86,  // 78: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 79: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	86,  // 80: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	146, // 81: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	156, // 82: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	156, // 83: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	156, // 84: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 85: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	156, // 86: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 87: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	157, // 88: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	157, // 89: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	90,  // 90: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 91: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	89,  // 92: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	88,  // 93: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	156, // 94: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	156, // 95: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	156, // 96: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 97: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	86,  // 98: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	147, // 99: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	148, // 100: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	157, // 101: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	58,  // 102: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 103: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	34,  // 104: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	90,  // 105: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	149, // 106: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 107: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	89,  // 108: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	87,  // 109: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 110: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	87,  // 111: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	136, // 112: agent.v1.KillResponse.load:type_name -> agent.v1.Load
+	157, // 113: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	87,  // 114: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	150, // 115: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	87,  // 116: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	89,  // 117: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	87,  // 118: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	156, // 119: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	156, // 120: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	108, // 121: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	156, // 122: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	156, // 123: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	156, // 124: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	111, // 125: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	156, // 126: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	156, // 127: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	151, // 128: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	114, // 129: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 130: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	117, // 131: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	86,  // 132: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	78,  // 133: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	152, // 134: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	58,  // 135: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	89,  // 136: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	153, // 137: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	154, // 138: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
+	157, // 139: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 140: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	114, // 141: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 142: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	57,  // 143: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	86,  // 144: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	78,  // 145: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	82,  // 146: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
+	157, // 147: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
+	125, // 148: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	34,  // 149: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	155, // 150: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	86,  // 151: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	86,  // 152: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	137, // 153: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 154: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	91,  // 155: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	95,  // 156: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
+	93,  // 157: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	97,  // 158: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	99,  // 159: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	101, // 160: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	103, // 161: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	107, // 162: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	105, // 163: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	110, // 164: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	113, // 165: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	116, // 166: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	119, // 167: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	72,  // 168: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	74,  // 169: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	76,  // 170: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	121, // 171: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	123, // 172: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	126, // 173: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	128, // 174: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	130, // 175: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	132, // 176: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	134, // 177: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	79,  // 178: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	80,  // 179: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	83,  // 180: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
+	60,  // 181: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	62,  // 182: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	66,  // 183: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	68,  // 184: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	63,  // 185: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	70,  // 186: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	35,  // 187: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	37,  // 188: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	40,  // 189: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	42,  // 190: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	44,  // 191: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	46,  // 192: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	48,  // 193: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	55,  // 194: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	50,  // 195: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	52,  // 196: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 197: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 198: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 199: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 200: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 201: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 202: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	32,  // 203: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
+	29,  // 204: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 205: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 206: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	92,  // 207: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	96,  // 208: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
+	94,  // 209: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	98,  // 210: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	100, // 211: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	102, // 212: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	104, // 213: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	109, // 214: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	106, // 215: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	112, // 216: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	115, // 217: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	118, // 218: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	120, // 219: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	73,  // 220: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	75,  // 221: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	77,  // 222: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	122, // 223: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	124, // 224: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	127, // 225: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	129, // 226: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	131, // 227: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	133, // 228: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	135, // 229: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	85,  // 230: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	81,  // 231: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	84,  // 232: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
+	61,  // 233: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	65,  // 234: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	67,  // 235: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	69,  // 236: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	64,  // 237: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	71,  // 238: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	36,  // 239: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	38,  // 240: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	41,  // 241: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	43,  // 242: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	45,  // 243: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	47,  // 244: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	49,  // 245: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	56,  // 246: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	51,  // 247: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	53,  // 248: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 249: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 250: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 251: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 252: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 253: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 254: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	33,  // 255: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
+	30,  // 256: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 257: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 258: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	207, // [207:259] is the sub-list for method output_type
+	155, // [155:207] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -10394,13 +10759,14 @@ func file_agent_v1_agent_proto_init() {
 		return
 	}
 	file_agent_v1_agent_proto_msgTypes[58].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[116].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   147,
+			NumMessages:   152,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -96,6 +96,9 @@ const (
 	// AgentServiceResolveImageProcedure is the fully-qualified name of the AgentService's ResolveImage
 	// RPC.
 	AgentServiceResolveImageProcedure = "/agent.v1.AgentService/ResolveImage"
+	// AgentServiceEstimatePullProcedure is the fully-qualified name of the AgentService's EstimatePull
+	// RPC.
+	AgentServiceEstimatePullProcedure = "/agent.v1.AgentService/EstimatePull"
 	// AgentServicePauseProcedure is the fully-qualified name of the AgentService's Pause RPC.
 	AgentServicePauseProcedure = "/agent.v1.AgentService/Pause"
 	// AgentServiceResumeProcedure is the fully-qualified name of the AgentService's Resume RPC.
@@ -212,6 +215,8 @@ type AgentServiceClient interface {
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
 	// ResolveImage returns the digest of the manifest that a registry has under an image name.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
+	// EstimatePull reports what a pull of some layers would cost. Nodes before 0.5 do not implement it.
+	EstimatePull(context.Context, *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
 	// Resume resumes a paused sandbox, after the same admission as a create. For a running sandbox it only applies the timeout, as
@@ -435,6 +440,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("ResolveImage")),
 			connect.WithClientOptions(opts...),
 		),
+		estimatePull: connect.NewClient[v1.EstimatePullRequest, v1.EstimatePullResponse](
+			httpClient,
+			baseURL+AgentServiceEstimatePullProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("EstimatePull")),
+			connect.WithClientOptions(opts...),
+		),
 		pause: connect.NewClient[v1.PauseRequest, v1.PauseResponse](
 			httpClient,
 			baseURL+AgentServicePauseProcedure,
@@ -621,6 +632,7 @@ type agentServiceClient struct {
 	removeImageCopy      *connect.Client[v1.RemoveImageCopyRequest, v1.RemoveImageCopyResponse]
 	describeImage        *connect.Client[v1.DescribeImageRequest, v1.DescribeImageResponse]
 	resolveImage         *connect.Client[v1.ResolveImageRequest, v1.ResolveImageResponse]
+	estimatePull         *connect.Client[v1.EstimatePullRequest, v1.EstimatePullResponse]
 	pause                *connect.Client[v1.PauseRequest, v1.PauseResponse]
 	resume               *connect.Client[v1.ResumeRequest, v1.ResumeResponse]
 	snapshot             *connect.Client[v1.SnapshotRequest, v1.SnapshotResponse]
@@ -868,6 +880,15 @@ func (c *agentServiceClient) DescribeImage(ctx context.Context, req *v1.Describe
 // ResolveImage calls agent.v1.AgentService.ResolveImage.
 func (c *agentServiceClient) ResolveImage(ctx context.Context, req *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error) {
 	response, err := c.resolveImage.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// EstimatePull calls agent.v1.AgentService.EstimatePull.
+func (c *agentServiceClient) EstimatePull(ctx context.Context, req *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error) {
+	response, err := c.estimatePull.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1159,6 +1180,8 @@ type AgentServiceHandler interface {
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
 	// ResolveImage returns the digest of the manifest that a registry has under an image name.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
+	// EstimatePull reports what a pull of some layers would cost. Nodes before 0.5 do not implement it.
+	EstimatePull(context.Context, *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
 	// Resume resumes a paused sandbox, after the same admission as a create. For a running sandbox it only applies the timeout, as
@@ -1378,6 +1401,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("ResolveImage")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceEstimatePullHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceEstimatePullProcedure,
+		svc.EstimatePull,
+		connect.WithSchema(agentServiceMethods.ByName("EstimatePull")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServicePauseHandler := connect.NewUnaryHandlerSimple(
 		AgentServicePauseProcedure,
 		svc.Pause,
@@ -1586,6 +1615,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceDescribeImageHandler.ServeHTTP(w, r)
 		case AgentServiceResolveImageProcedure:
 			agentServiceResolveImageHandler.ServeHTTP(w, r)
+		case AgentServiceEstimatePullProcedure:
+			agentServiceEstimatePullHandler.ServeHTTP(w, r)
 		case AgentServicePauseProcedure:
 			agentServicePauseHandler.ServeHTTP(w, r)
 		case AgentServiceResumeProcedure:
@@ -1745,6 +1776,10 @@ func (UnimplementedAgentServiceHandler) DescribeImage(context.Context, *v1.Descr
 
 func (UnimplementedAgentServiceHandler) ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.ResolveImage is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) EstimatePull(context.Context, *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.EstimatePull is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error) {
