@@ -45,6 +45,14 @@ func (c *Client) RollbackSandbox(ctx context.Context, id string, in RollbackSand
 	return out, err
 }
 
+// RestartSandbox reboots a sandbox from its files. It loses its processes, and keeps its ID, state and timeout. It needs a server of version
+// 0.5 or later.
+func (c *Client) RestartSandbox(ctx context.Context, id string) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodPost, sandboxPath(id, "restart"), nil, &out)
+	return out, err
+}
+
 // ResizeSandbox reboots a sandbox from its files with other resources. Zero fields are unchanged, and the disk can only grow. The sandbox
 // loses its processes, and keeps its ID, state and timeout.
 func (c *Client) ResizeSandbox(ctx context.Context, id string, in Resources) (Sandbox, error) {

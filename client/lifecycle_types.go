@@ -14,6 +14,8 @@ type ResumeSandboxRequest struct {
 	TimeoutSeconds int64 `json:"timeout_seconds,omitempty"`
 	// Cold boots from the files and discards saved memory. It fails with 501 for a VM sandbox that was paused with its memory.
 	Cold bool `json:"cold,omitempty"`
+	// AllowDamaged resumes from a checkpoint that is known to be damaged. The sandbox may then have corrupt files or memory.
+	AllowDamaged bool `json:"allow_damaged,omitempty"`
 }
 
 // CreateSnapshotRequest is the body of POST /v1/sandboxes/{id}/snapshots.

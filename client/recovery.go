@@ -13,6 +13,8 @@ const CheckpointEveryKey = "cloister.dev/checkpoint-every"
 type RecoverSandboxRequest struct {
 	// TimeoutSeconds counts from now. 0 means the sandbox's original timeout, and -1 means no timeout.
 	TimeoutSeconds int64 `json:"timeout_seconds,omitempty"`
+	// HostIsOff is an operator's statement that the host of a sandbox with the cause "node_removed" is powered off.
+	HostIsOff bool `json:"host_is_off,omitempty"`
 }
 
 // RecoverSandbox returns a lost or failed sandbox to its recovery point, and resumes it.

@@ -46,8 +46,18 @@ type Sandbox struct {
 	// RecoveredAt is when it last returned to a recovery point, and RecoveredFrom is the time of that point.
 	RecoveredAt   time.Time `json:"recovered_at,omitzero"`
 	RecoveredFrom time.Time `json:"recovered_from,omitzero"`
-	// Interrupted means that the shutdown or the failure of its host has paused it, and that the server will resume it.
+	// Cause is why the sandbox does not execute, such as "request", "shutdown" or "crash". Later versions may add values.
+	Cause string `json:"cause,omitempty"`
+	// Frozen means that a running sandbox does not execute, and that its timeout is suspended, until its node has enough disk space or memory.
+	Frozen bool `json:"frozen,omitempty"`
+	// Interrupted means that the server will run the sandbox again without a request.
 	Interrupted bool `json:"interrupted,omitempty"`
+	// Recoverable means that it is lost or has failed, and has a recovery point.
+	Recoverable bool `json:"recoverable,omitempty"`
+	// Damaged means that its checkpoint has failed a verification. See ResumeSandboxRequest.AllowDamaged.
+	Damaged bool `json:"damaged,omitempty"`
+	// Loss is the latest loss of its processes.
+	Loss SandboxLoss `json:"loss,omitzero"`
 	// Volumes are mounted for the sandbox's lifetime.
 	Volumes []VolumeMount `json:"volumes,omitempty"`
 	// NetworkAddress is the sandbox's permanent address in its private network.
@@ -60,6 +70,14 @@ type Sandbox struct {
 	AccessToken string `json:"access_token,omitempty"`
 	// DeleteAt is when its project's retention rule deletes it, unless it is resumed first. It is zero if no rule applies.
 	DeleteAt time.Time `json:"delete_at,omitzero"`
+}
+
+// SandboxLoss records that a sandbox has lost its processes without a request, because only its files could be saved.
+type SandboxLoss struct {
+	At time.Time `json:"at"`
+	// Cause is that of the pause, and Message explains it.
+	Cause   string `json:"cause"`
+	Message string `json:"message"`
 }
 
 // IsolationEmulatedVM is the isolation of a sandbox in a VM without KVM. Emulation is slow, and is no security boundary.

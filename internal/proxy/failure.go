@@ -156,7 +156,7 @@ func notServing(t target, r types.Route) *failure {
 	f := &failure{status: http.StatusBadGateway, cause: causeNotRunning, id: t.id, port: t.port, title: "Sandbox Not Running"}
 	switch r.State {
 	case types.StateRunning:
-		if !types.IsFrozen(r.State, r.Reason) {
+		if !r.Frozen() {
 			return nil
 		}
 		f.status, f.cause, f.title = http.StatusServiceUnavailable, causeExhausted, "Sandbox Frozen"

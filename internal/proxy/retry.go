@@ -57,9 +57,9 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 // sandbox. An older request, such as a long poll, fails instead. Retrying it would immediately undo the pause.
 const maxResumeAge = time.Second
 
-// pausedManually reports whether a caller, rather than the timeout, paused the sandbox.
+// pausedManually reports whether a caller or a policy, rather than the timeout or maintenance, paused the sandbox.
 func pausedManually(r types.Route) bool {
-	return (r.State == types.StatePausing || r.State == types.StatePaused) && r.Reason == ""
+	return (r.State == types.StatePausing || r.State == types.StatePaused) && r.Cause.Deliberate()
 }
 
 // routeWait returns how long to wait for a route change after a request failed with u. A connection that the node did not close implies

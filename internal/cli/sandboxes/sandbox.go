@@ -78,10 +78,17 @@ func sandboxTable(w io.Writer, all []client.Sandbox, nodes command.NodesByID) {
 	if engines {
 		head = append(head, "ENGINE")
 	}
+	causes := slices.ContainsFunc(all, func(s client.Sandbox) bool { return causeText(&s) != "" && causeText(&s) != "request" })
+	if causes {
+		head = append(head, "CAUSE")
+	}
 	command.ProjectRows(w, head, all, func(s client.Sandbox) string { return s.Project }, func(s client.Sandbox) []string {
 		cells := []string{s.ID, s.Template, s.State, command.CPUs(s.Resources.MilliCPU), command.Size(s.Resources.MemoryBytes), command.Ago(s.StartedAt), formatDeadline(s), nodes.Of(s.NodeID), command.Pairs(s.Metadata)}
 		if engines {
 			cells = append(cells, engineText(&s))
+		}
+		if causes {
+			cells = append(cells, command.OrDash(causeText(&s)))
 		}
 		return cells
 	})
@@ -106,7 +113,7 @@ func formatDeadline(s client.Sandbox) string {
 	switch {
 	case !s.DeleteAt.IsZero():
 		return command.In(s.DeleteAt)
-	case s.State != stateRunning:
+	case s.State != stateRunning, s.Frozen:
 		return "-"
 	case s.AutoPause && !s.EndAt.IsZero():
 		return "pauses " + command.In(s.EndAt)
@@ -142,6 +149,9 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 		command.Row(w, "project", s.Project)
 	}
 	command.Row(w, "state", s.State)
+	if s.Cause != "" {
+		command.Row(w, "cause", causeText(s))
+	}
 	if s.Reason != "" {
 		command.Row(w, "reason", s.Reason)
 	}

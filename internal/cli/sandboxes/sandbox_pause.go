@@ -100,7 +100,7 @@ func timeoutSeconds(d time.Duration) (int64, error) {
 
 func (sc sandboxCommands) sandboxResume() *cobra.Command {
 	var timeout time.Duration
-	var cold bool
+	var cold, damaged bool
 	selected := &selection{state: statePaused}
 	c := &cobra.Command{
 		Use:   "resume [ID...]",
@@ -119,12 +119,13 @@ func (sc sandboxCommands) sandboxResume() *cobra.Command {
 				ttl = 0 // use the sandbox's original timeout
 			}
 			return batch[client.Sandbox]{sc, selected, "resuming", func(cn *clientconn.Conn, id string) (client.Sandbox, error) {
-				return cn.API.ResumeSandbox(c.Context(), id, client.ResumeSandboxRequest{TimeoutSeconds: ttl, Cold: cold})
+				return cn.API.ResumeSandbox(c.Context(), id, client.ResumeSandboxRequest{TimeoutSeconds: ttl, Cold: cold, AllowDamaged: damaged})
 			}}.run(c.Context(), ids)
 		},
 	}
 	config.DurationVar(c.Flags(), &timeout, "timeout", 0, "kill or pause the sandbox after this long; 0 means never (default: its original timeout, at least 5m)")
 	c.Flags().BoolVar(&cold, "cold", false, "boot from the saved files and discard the saved processes")
+	c.Flags().BoolVar(&damaged, "allow-damaged", false, "resume even from a damaged checkpoint, whose files or memory may be corrupt")
 	selected.add(c)
 	return c
 }

@@ -17,6 +17,7 @@ const keyCheckpointEvery = client.CheckpointEveryKey
 
 func (sc sandboxCommands) sandboxRecover() *cobra.Command {
 	var timeout time.Duration
+	var hostIsOff bool
 	c := &cobra.Command{
 		Use:   "recover ID...",
 		Short: "Return lost or failed sandboxes to their recovery points",
@@ -34,7 +35,7 @@ func (sc sandboxCommands) sandboxRecover() *cobra.Command {
 				ttl = 0 // the sandbox's original timeout
 			}
 			return sc.each(c.Context(), ids, func(cn *clientconn.Conn, id string) (client.Sandbox, error) {
-				s, err := cn.API.RecoverSandbox(c.Context(), id, client.RecoverSandboxRequest{TimeoutSeconds: ttl})
+				s, err := cn.API.RecoverSandbox(c.Context(), id, client.RecoverSandboxRequest{TimeoutSeconds: ttl, HostIsOff: hostIsOff})
 				if err == nil {
 					_, _ = fmt.Fprintf(sc.Err, "sandbox %s returned to its recovery point of %s\n", s.ID, timeText(s.RecoveredFrom))
 				}
@@ -43,6 +44,7 @@ func (sc sandboxCommands) sandboxRecover() *cobra.Command {
 		},
 	}
 	config.DurationVar(c.Flags(), &timeout, "timeout", 0, "kill or pause the sandbox after this long; 0 means never (default: its original timeout, at least 5m)")
+	c.Flags().BoolVar(&hostIsOff, "host-is-off", false, "state, as an operator, that the host of their removed node is powered off")
 	return c
 }
 
@@ -80,9 +82,27 @@ func (tc templateCommands) templateCheckpointEvery() *cobra.Command {
 	}
 }
 
+// causeText returns why a sandbox does not execute, with the condition that matters most.
+func causeText(s *client.Sandbox) string {
+	switch {
+	case s.Frozen:
+		return s.Cause + " (frozen)"
+	case s.Damaged:
+		return s.Cause + " (damaged)"
+	case s.Interrupted:
+		return s.Cause + " (resumes)"
+	case s.Recoverable:
+		return s.Cause + " (recoverable)"
+	}
+	return s.Cause
+}
+
 // recoveryRows prints a sandbox's recovery point and its last recovery.
 func recoveryRows(w io.Writer, s *client.Sandbox) {
-	if s.Interrupted {
+	if !s.Loss.At.IsZero() {
+		command.Row(w, "processes lost", timeText(s.Loss.At)+": "+s.Loss.Message)
+	}
+	if s.Interrupted && !s.Damaged {
 		command.Row(w, "resumes", "automatically, once a node can run it")
 	}
 	if !s.RecoveryPointAt.IsZero() {

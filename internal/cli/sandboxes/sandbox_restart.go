@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -88,6 +89,15 @@ func (sc sandboxCommands) restartOutdated(ctx context.Context, yes bool) error {
 
 // restart boots a sandbox from its files, and returns it to the state that it was in.
 func restart(ctx context.Context, api *client.Client, id string) (client.Sandbox, error) {
+	after, err := api.RestartSandbox(ctx, id)
+	if e, ok := errors.AsType[*client.APIError](err); ok && (e.StatusCode == http.StatusNotFound || e.StatusCode == http.StatusNotImplemented) {
+		return restartInSteps(ctx, api, id)
+	}
+	return after, err
+}
+
+// restartInSteps is restart for a server before 0.5, or a node before 0.4.
+func restartInSteps(ctx context.Context, api *client.Client, id string) (client.Sandbox, error) {
 	before, err := api.GetSandbox(ctx, id)
 	switch {
 	case err != nil:

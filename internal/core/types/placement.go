@@ -64,6 +64,10 @@ type Replica struct {
 	Where map[string]string `json:"where,omitempty"`
 	// Sandbox is set if Checkpoint is a recovery point, which the sandbox has run past. It has the sandbox's latest known settings.
 	Sandbox *Sandbox `json:"sandbox,omitempty"`
+	// MayRun means that Home was removed without proof that the guest of such a sandbox is dead.
+	MayRun bool `json:"may_run,omitempty"`
+	// Latest is set if a paused sandbox has changed since Checkpoint was saved. The copies may describe it as it was then.
+	Latest *Sandbox `json:"latest,omitempty"`
 	// Returning means that Home was chosen for the recovery and may not have received the sandbox yet.
 	Returning bool      `json:"returning,omitempty"`
 	At        time.Time `json:"at"`

@@ -67,6 +67,12 @@ func (b *Sandbox) Recoverable() bool {
 	return (b.State == StateLost || b.State == StateFailed) && b.RecoveryPoint.Exists()
 }
 
+// AwaitsRecovery reports whether the sandbox's node has recorded it as recoverable. That excludes one whose node is only down.
+func (b *Sandbox) AwaitsRecovery() bool { return b.Recoverable() && b.Cause != CauseNodeDown }
+
+// Gone reports whether the sandbox has ended, and has no recovery point.
+func (b *Sandbox) Gone() bool { return b.State.Ended() && !b.Recoverable() }
+
 // PausePoint returns the checkpoint of a paused sandbox as a recovery point.
 func (b *Sandbox) PausePoint() RecoveryPoint {
 	p := RecoveryPoint{Checkpoint: b.Checkpoint, At: b.PausedAt, Kind: b.PausedKind, Bytes: b.PausedBytes}
@@ -81,4 +87,13 @@ func (b *Sandbox) AtRecoveryPoint() Sandbox {
 	out, p := *b, b.RecoveryPoint
 	out.State, out.Checkpoint, out.PausedAt, out.PausedKind, out.PausedBytes = StatePaused, p.Checkpoint, p.At, p.Kind, p.Bytes
 	return out
+}
+
+// CheckDamage returns ErrConflict if the sandbox is Damaged.
+func (b *Sandbox) CheckDamage() error {
+	if !b.Damaged {
+		return nil
+	}
+	return errdefs.Conflictf("the checkpoint of sandbox %s is damaged: roll back to a snapshot, or accept corrupt files or memory with "+
+		"`cloister sandbox resume --allow-damaged %[1]s`", b.ID)
 }

@@ -7,6 +7,7 @@ type Route struct {
 	ID    SandboxID
 	Node  NodeID
 	State SandboxState
+	Cause Cause
 	// Reason explains the state. Users see it for failed and lost sandboxes.
 	Reason string
 	// Generation increases with each change of the sandbox. Pooled connections of an earlier generation are not reused.
@@ -31,7 +32,7 @@ func (r *Route) Differs(seen Route) bool {
 // Route returns the sandbox's route.
 func (b *Sandbox) Route() Route {
 	return Route{
-		ID: b.ID, Node: b.NodeID, State: b.State, Reason: b.Reason, Generation: b.Generation, Secure: b.Secure,
+		ID: b.ID, Node: b.NodeID, State: b.State, Cause: b.Cause, Reason: b.Reason, Generation: b.Generation, Secure: b.Secure,
 		// A files-only checkpoint has no processes to serve the request. An engine that saves nothing else starts them again.
 		AutoResume: b.AutoResume && (b.PausedKind != CheckpointFiles || !b.Engine.SavesMemory()),
 		Ports:      b.Ports, Agent: b.AgentToken,

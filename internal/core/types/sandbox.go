@@ -39,7 +39,9 @@ type Sandbox struct {
 	// TemplateName is the name by which the create request specified the template.
 	TemplateName string       `json:"template_name,omitempty"`
 	State        SandboxState `json:"state"`
-	// Reason explains the state. It is set for failed, lost and deleted sandboxes, and for those paused by their timeout.
+	// Cause is why it does not execute. A deleted sandbox has none.
+	Cause Cause `json:"cause,omitempty"`
+	// Reason explains the state to users, and may be empty. Decisions use Cause.
 	Reason string `json:"reason,omitempty"`
 	// Generation increases by one with each change of state or setting. A command or report with a lower one is stale.
 	Generation int64             `json:"generation"`
@@ -99,8 +101,12 @@ type Sandbox struct {
 	// RecoveredAt is when it last returned to a recovery point, and RecoveredFrom is the time of that point.
 	RecoveredAt   time.Time `json:"recovered_at,omitzero"`
 	RecoveredFrom time.Time `json:"recovered_from,omitzero"`
-	// Interrupted means that the shutdown or the failure of its host has paused it. The server resumes it as soon as it can.
+	// Interrupted is the intent to run: the server resumes or recovers the sandbox as soon as it can.
 	Interrupted bool `json:"interrupted,omitempty"`
+	// Damaged means that its Checkpoint has failed a verification.
+	Damaged bool `json:"damaged,omitempty"`
+	// Loss is the latest loss of its processes. It outlasts the resume.
+	Loss Loss `json:"loss,omitzero"`
 }
 
 // minWakeTimeout is the minimum timeout after an auto-resume.
@@ -173,6 +179,8 @@ type Node struct {
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 	// Recovers means that the node has CapabilityRecovery.
 	Recovers bool `json:"recovers,omitempty"`
+	// StoresCauses means that the node has CapabilityCauses.
+	StoresCauses bool `json:"stores_causes,omitempty"`
 	// RunsStartup means that the node has CapabilityStartup.
 	RunsStartup bool `json:"runs_startup,omitempty"`
 	// MountsSubPaths means that the node has CapabilitySubPaths.

@@ -60,3 +60,10 @@ func (s *Set[K]) try(key K) (release func(), released <-chan struct{}) {
 		close(done)
 	}, nil
 }
+
+// Held reports whether a key is locked now.
+func (s *Set[K]) Held(key K) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.held[key] != nil
+}

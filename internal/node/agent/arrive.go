@@ -36,7 +36,7 @@ func (mv *mover) arrive(ctx context.Context, in *instance, generation int64, pau
 	r := in.record()
 	moving := r.State == types.StateMigrating
 	switch {
-	case !moving && r.Generation > generation && !r.State.Ended():
+	case !moving && r.Generation > generation && !r.Gone():
 		return nil // repeated request
 	case !mv.has(in):
 		return mv.errForgotten(in)
@@ -49,7 +49,7 @@ func (mv *mover) arrive(ctx context.Context, in *instance, generation int64, pau
 		return mv.arriveLost(ctx, in)
 	}
 	if paused {
-		r.WasRunning = false
+		r.Interrupted = r.Interrupted || r.WasRunning
 		return mv.finishMovePaused(ctx, in, r, "arrived")
 	}
 	return mv.resumeHere(ctx, in, "arrived")
@@ -112,7 +112,9 @@ func (mv *mover) resumeHere(ctx context.Context, in *instance, change string) er
 	received := r.Received
 	switch over := !r.EndAt.IsZero() && !r.EndAt.After(now()) && !r.IdleTimeout; {
 	case !r.WasRunning, over && r.AutoPause:
-		r.WasRunning = false
+		if r.WasRunning {
+			r.Cause = types.CauseTimeout
+		}
 		err := mv.finishMovePaused(ctx, in, r, change)
 		if isNotFound(err) && isLiveMove(&r) && !received {
 			return mv.loseGuest(ctx, in)
@@ -125,7 +127,7 @@ func (mv *mover) resumeHere(ctx context.Context, in *instance, change string) er
 	}
 	err := mv.thawMoved(ctx, in)
 	if err == nil {
-		r.WasRunning, r.Received, r.Resolvers = false, false, in.record().Resolvers
+		r.Resolvers = in.record().Resolvers
 		in.reopen()
 		err = mv.saver.putRestored(ctx, in, r, change)
 	}
@@ -177,10 +179,7 @@ func (mv *mover) finishMovePaused(ctx context.Context, in *instance, r journal.R
 	} else if err := mv.removeGuest(ctx, in); err != nil {
 		return err
 	}
-	r.State, r.Received, r.WasRunning, r.Deadline, r.Network = types.StatePaused, false, false, time.Time{}, journal.Network{}
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "info", Message: changeMessages[change]})
-	return mv.put(ctx, in, r, journal.Change{Type: change, Time: now(), Sandbox: r.Sandbox})
+	return mv.apply(ctx, in, r, transition{to: types.StatePaused, event: change, line: changeMessages[change]})
 }
 
 // recoverMoving recovers a sandbox that was migrating when the previous process exited. Only the server can decide which node owns it.

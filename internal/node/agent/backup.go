@@ -12,19 +12,19 @@ import (
 )
 
 // BackUpVolumes calls first, and then copies the volumes in the node's own directory to dir. Sandboxes that write to a volume are frozen
-// during its copy. Paused sandboxes with volumes cannot resume until it returns, so their volumes match what first has seen of them.
+// during its copy. Paused and recoverable sandboxes with volumes cannot resume until it returns, so their volumes match what first has seen of them.
 func (a *Agent) BackUpVolumes(ctx context.Context, dir string, first func() error) error {
 	var paused []*instance
 	needsOrigin := map[types.VolumeID]bool{}
 	for _, in := range a.instances() {
-		if r := in.record(); r.State != types.StatePaused || len(r.Volumes) == 0 {
+		if r := in.record(); r.State != types.StatePaused && !r.Recoverable() || len(r.Volumes) == 0 {
 			continue
 		}
 		if err := in.lock(ctx); err != nil {
 			return err
 		}
 		r := in.record()
-		if r.State != types.StatePaused {
+		if r.State != types.StatePaused && !r.Recoverable() {
 			a.release(in)
 			continue
 		}
@@ -52,7 +52,7 @@ func (a *Agent) whileFrozen(ctx context.Context, all []*instance, do func() erro
 			return err
 		}
 		defer a.release(in)
-		if r := in.record(); r.State != types.StateRunning || isFrozen(&r) || !in.alive() {
+		if r := in.record(); r.State != types.StateRunning || r.Frozen() || !in.alive() {
 			continue
 		}
 		freezer, ok := a.guests.engine.(engine.Freezer)

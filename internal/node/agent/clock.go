@@ -140,19 +140,21 @@ func (rg *registry) shiftExpiryLocked(ctx context.Context, in *instance) error {
 	if d == 0 || r.State.Ended() || r.State == types.StatePaused { // a paused sandbox gets a new timeout on resume
 		return nil
 	}
-	r.EndAt, r.Deadline, r.Clock = shifted(r.EndAt, d), shifted(r.Deadline, d), rg.clock.reading()
+	r.EndAt, r.Deadline, r.FrozenAt, r.Clock = shifted(r.EndAt, d), shifted(r.Deadline, d), shifted(r.FrozenAt, d), rg.clock.reading()
 	in.set(&r)
 	if r.State != types.StateRunning || r.EndAt.IsZero() {
 		return nil // written with the next state change
 	}
-	r.Generation++
-	return rg.put(ctx, in, r, journal.Change{Type: "timeout_set", Time: now(), Sandbox: r.Sandbox})
+	return rg.apply(ctx, in, r, transition{event: "timeout_set"})
 }
 
 // checkExpired rejects an expiry that is not yet due by this host's clock, which may differ from the server's. The caller must not hold in.op.
 func (a *Agent) checkExpired(ctx context.Context, in *instance) error {
 	a.syncClock(ctx)
 	r := in.record()
+	if r.Frozen() {
+		return errdefs.Conflictf("sandbox %s is frozen, so its timeout is suspended", in.id)
+	}
 	if left := r.EndAt.Sub(now()); r.State == types.StateRunning && !r.EndAt.IsZero() && left > minClockStep {
 		return errdefs.Conflictf("sandbox %s has %s left by the clock of node %s", in.id, left.Round(time.Millisecond), a.node)
 	}

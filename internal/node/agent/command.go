@@ -84,9 +84,8 @@ func (a *Agent) markDeleted(ctx context.Context, in *instance, r journal.Record,
 	if r.State == types.StateDeleted || !a.has(in) {
 		return nil
 	}
-	r.State, r.Reason = e.State, e.Reason
-	r.Generation++
-	err := a.put(ctx, in, r, journal.Change{Type: e.Type, Time: now(), Sandbox: r.Sandbox})
+	r.Reason = e.Reason
+	err := a.apply(ctx, in, r, transition{to: e.State, event: e.Type})
 	if isNotFound(err) { // deleted concurrently
 		return nil
 	}
@@ -144,7 +143,7 @@ func (a *Agent) setExpiry(ctx context.Context, in *instance, t *lifetime) error 
 	if err := checkGeneration(&r.Sandbox, t.generation); err != nil {
 		return err
 	}
-	if r.EndAt.Equal(end) || t.extendOnly && !later(end, r.EndAt) {
+	if r.CreditFreeze(now()); r.EndAt.Equal(end) || t.extendOnly && !later(end, r.EndAt) {
 		return nil
 	}
 	immediate := t.timeout == 0 && !t.forever
@@ -152,8 +151,7 @@ func (a *Agent) setExpiry(ctx context.Context, in *instance, t *lifetime) error 
 	if r.EndAt = end; !immediate { // an immediate expiry keeps the previous timeout, for use after a pause and resume
 		r.Timeout = t.timeout
 	}
-	r.Generation++
-	return a.put(ctx, in, r, journal.Change{Type: "timeout_set", Time: now(), Sandbox: r.Sandbox})
+	return a.apply(ctx, in, r, transition{event: "timeout_set"})
 }
 
 // later reports whether expiry x is after expiry y. Zero means never.

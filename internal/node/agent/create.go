@@ -252,10 +252,8 @@ func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how
 	if o.timeout > 0 {
 		r.EndAt = r.StartedAt.Add(o.timeout)
 	}
-	r.State, r.TokenOf, r.KnownToken = types.StateRunning, "", ""
-	r.Generation++
-	r.Append(journal.Line{Time: r.StartedAt, Level: "info", Message: "sandbox " + how})
-	return cr.put(ctx, in, r, created, journal.Change{Type: "started", Time: r.StartedAt, Sandbox: r.Sandbox})
+	r.TokenOf, r.KnownToken = "", ""
+	return cr.apply(ctx, in, r, transition{to: types.StateRunning, at: r.StartedAt, earlier: []journal.Change{created}, event: "started", line: "sandbox " + how})
 }
 
 // fill copies the request's settings into a record.

@@ -57,7 +57,7 @@ type repair struct {
 }
 
 // stepRepair withdraws a damaged checkpoint, so that the server uses another copy. The only copy of a paused sandbox stays, because its
-// user may prefer damaged data to none.
+// user may prefer damaged data to none. See checkDamage.
 func (a *Agent) stepRepair(ctx context.Context, rp *repair) (done bool, err error) {
 	id := rp.Manifest.ID
 	in, ok := a.get(rp.Manifest.SandboxID)
@@ -77,7 +77,7 @@ func (a *Agent) stepRepair(ctx context.Context, rp *repair) (done bool, err erro
 	case r.State != types.StatePaused && r.State != types.StateRunning:
 		return false, nil
 	case !rp.recorded:
-		err := a.recordDamage(ctx, in, rp.Err.Error())
+		err := a.recordDamage(ctx, in, id, rp.Err.Error())
 		rp.recorded = err == nil
 		return false, err
 	case r.Checkpoint != id:
@@ -115,8 +115,18 @@ func (a *Agent) withdraw(id string) error {
 // recordDamage adds an event and a log line to a sandbox.
 //
 // Preconditions: the caller holds in.op.
-func (a *Agent) recordDamage(ctx context.Context, in *instance, text string) error {
+func (a *Agent) recordDamage(ctx context.Context, in *instance, id, text string) error {
 	r, at := in.record(), now()
+	r.Damaged = r.Damaged || r.Checkpoint == id
 	r.Append(journal.Line{Time: at, Level: "error", Message: text})
 	return a.put(ctx, in, r, journal.Change{Type: "checkpoint_damaged", Time: at, Message: text, Sandbox: r.Sandbox})
+}
+
+// checkDamage returns ErrConflict if a sandbox is paused in a checkpoint that is known to be damaged.
+func (rg *registry) checkDamage(r journal.Record) error {
+	if held, err := rg.saves.Hold(r.Checkpoint); err == nil { // stepRepair may not have recorded it yet
+		r.Damaged = r.Damaged || held.Damage() != nil
+		held.Release()
+	}
+	return r.CheckDamage()
 }

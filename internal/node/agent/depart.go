@@ -13,7 +13,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/artifacts"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
-	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -157,14 +156,13 @@ func (mv *mover) departRunning(ctx context.Context, in *instance, w departSpec) 
 
 // putDeparted records a sandbox as migrating: as a checkpoint, or live if m is nil.
 func (mv *mover) putDeparted(ctx context.Context, in *instance, m *checkpoint.Manifest, w departSpec) error {
-	r, at := in.record(), now()
-	r.State, r.Deadline, r.WasRunning, r.Targets = types.StateMigrating, at.Add(w.deadline), m == nil, w.targets
-	if m != nil {
-		r.Network, r.Checkpoint, r.PausedKind, r.PausedBytes = journal.Network{}, m.ID, m.Kind, m.Bytes
+	r := in.record()
+	if r.WasRunning, r.Targets = m == nil, w.targets; r.WasRunning {
+		r.Cause = types.CauseMove
+	} else {
+		r.Checkpoint, r.PausedKind, r.PausedBytes = m.ID, m.Kind, m.Bytes
 	}
-	r.Generation++
-	r.Append(journal.Line{Time: at, Level: "info", Message: "sandbox is moving to another node"})
-	return mv.put(ctx, in, r, journal.Change{Type: "departed", Time: at, Sandbox: r.Sandbox})
+	return mv.apply(ctx, in, r, transition{to: types.StateMigrating, within: max(w.deadline, 1), event: "departed", line: "sandbox is moving to another node"})
 }
 
 // putTargets replaces the list of nodes that may fetch the guest of a departed sandbox.

@@ -117,7 +117,7 @@ func (in *instance) dialError() error {
 		return errdefs.Conflictf("sandbox %s is about to move to another node: try again in a moment", in.id)
 	case in.exit != nil && !r.State.Ended():
 		return errdefs.NotFoundf("sandbox %s has stopped: %s", in.id, exitReason(in.exit, r.Resources))
-	case isFrozen(r) && !in.closed:
+	case r.Frozen() && !in.closed:
 		return errdefs.Unavailablef("sandbox %s is %s", in.id, r.Reason)
 	case r.State != types.StateRunning || in.closed:
 		return errdefs.NotFoundf("sandbox %s is %s: %s", in.id, r.State, stopReason(r))

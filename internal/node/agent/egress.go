@@ -63,9 +63,7 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 
 func (a *Agent) putEgress(ctx context.Context, in *instance, r journal.Record, rules *types.EgressRules) error {
 	r.AllowInternet, r.Egress = rules == nil, rules
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "info", Message: "outbound rules changed"})
-	return a.put(ctx, in, r, journal.Change{Type: "egress_set", Time: now(), Sandbox: r.Sandbox})
+	return a.apply(ctx, in, r, transition{event: "egress_set", line: "outbound rules changed"})
 }
 
 // envOf returns the variables of a sandbox's processes. A build adds the proxy to each step instead, so that its checkpoint has none.

@@ -112,13 +112,13 @@ func (a *Agent) Evacuate(ctx context.Context, req *agentv1.EvacuateRequest) (*ag
 	defer cancel()
 	ctx, done := ev.begin(ctx, errdefs.Conflictf("another evacuation has started"))
 	defer done()
-	return ev.leave(ctx, "its node was evacuated", limit), nil
+	return ev.leave(ctx, types.CauseEvacuation, limit), nil
 }
 
 // SaveForShutdown saves everything before the host shuts down, by the deadline of ctx, and leaves no guest. If the host may not return, it also
 // waits for copies elsewhere.
 func (a *Agent) SaveForShutdown(ctx context.Context, returns bool) {
-	const reason = "its host was shut down"
+	const cause = types.CauseShutdown
 	ev, startedAt := a.evacuator, time.Now()
 	ctx, done := ev.begin(ctx, errdefs.Unavailablef("the host is shutting down"))
 	defer done()
@@ -126,9 +126,9 @@ func (a *Agent) SaveForShutdown(ctx context.Context, returns bool) {
 		if !ev.evacuating() {
 			ev.enter(agentv1.Evacuation_EVACUATION_REBOOTING)
 		}
-		ev.saveAll(ctx, reason)
+		ev.saveAll(ctx, cause)
 	} else {
-		ev.leave(ctx, reason, serverSilence)
+		ev.leave(ctx, cause, serverSilence)
 	}
 	a.stopping.Store(true)
 	lost := ev.stopRest(context.WithoutCancel(ctx))
@@ -137,10 +137,10 @@ func (a *Agent) SaveForShutdown(ctx context.Context, returns bool) {
 }
 
 // leave saves everything, and waits until the server has stored it elsewhere or has not responded for the given time.
-func (ev *evacuator) leave(ctx context.Context, reason string, silence time.Duration) *agentv1.EvacuateResponse {
+func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.Duration) *agentv1.EvacuateResponse {
 	ev.enter(agentv1.Evacuation_EVACUATION_LEAVING)
 	before := ev.sandboxes()
-	stopped := ev.saveAll(ctx, reason)
+	stopped := ev.saveAll(ctx, cause)
 	resp, pending := ev.result(before)
 	for heard := time.Now(); pending && time.Since(heard) < silence && ctx.Err() == nil; {
 		ev.wakeReporters()
@@ -165,7 +165,7 @@ func (ev *evacuator) leave(ctx context.Context, reason string, silence time.Dura
 func (ev *evacuator) sandboxes() []*instance {
 	return slices.DeleteFunc(ev.instances(), func(in *instance) bool {
 		r := in.record()
-		return r.State.Ended() || r.Warm || r.BuildID != ""
+		return r.Gone() || r.Warm || r.BuildID != ""
 	})
 }
 
@@ -187,10 +187,10 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 	pending = p == nil || len(p.GetCopying()) > 0
 	for _, in := range before {
 		switch r, id := in.record(), string(in.id); {
-		case r.State.Ended() || r.State == types.StateCreating || stuck[id]:
+		case r.Gone() || r.State == types.StateCreating || stuck[id]:
 		case !ev.has(in) || slices.Contains(p.GetStored(), id):
 			resp.SandboxIds = append(resp.SandboxIds, id)
-		case r.State != types.StatePaused && r.State != types.StateMigrating:
+		case r.State != types.StatePaused && r.State != types.StateMigrating && !r.Recoverable():
 			remains("sandbox", id, "it could not be saved in time; its log has the cause")
 		case p == nil:
 			remains("sandbox", id, "it is saved on this host, but no server has responded")
@@ -204,7 +204,7 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 }
 
 // saveAll pauses the running sandboxes and shuts down the VMs, until ctx is done. It returns the VMs.
-func (ev *evacuator) saveAll(ctx context.Context, reason string) (stopped []types.VMID) {
+func (ev *evacuator) saveAll(ctx context.Context, cause types.Cause) (stopped []types.VMID) {
 	var machines sync.WaitGroup
 	if ev.vms != nil {
 		machines.Go(func() { stopped = ev.vms.Interrupt(ctx) })
@@ -219,7 +219,7 @@ func (ev *evacuator) saveAll(ctx context.Context, reason string) (stopped []type
 	g.SetLimit(max(4, runtime.GOMAXPROCS(0)))
 	for _, in := range all {
 		g.Go(func() error {
-			for !ev.saveOne(ctx, in, reason) && retry.Wait(ctx, evacuationPoll) { // the condition does the work
+			for !ev.saveOne(ctx, in, cause) && retry.Wait(ctx, evacuationPoll) { // the condition does the work
 			}
 			return nil
 		})
@@ -230,7 +230,7 @@ func (ev *evacuator) saveAll(ctx context.Context, reason string) (stopped []type
 }
 
 // saveOne pauses a sandbox and removes its guest. It reports false if the sandbox is in a transition, after which it may run.
-func (ev *evacuator) saveOne(ctx context.Context, in *instance, reason string) (settled bool) {
+func (ev *evacuator) saveOne(ctx context.Context, in *instance, cause types.Cause) (settled bool) {
 	if ctx.Err() != nil || in.lock(ctx) != nil {
 		return true
 	}
@@ -241,7 +241,7 @@ func (ev *evacuator) saveOne(ctx context.Context, in *instance, reason string) (
 		ev.pools.forgetWarm(in)
 		ev.retryLater(ctx, in, ev.guests.clear(ctx, in))
 	case r.State == types.StateRunning && in.alive():
-		ev.interrupt(ctx, in, reason)
+		ev.interrupt(ctx, in, cause)
 	case r.State == types.StatePausing, r.State == types.StateResuming, isLiveMove(&r):
 		return false
 	}
@@ -254,22 +254,21 @@ func (ev *evacuator) saveOne(ctx context.Context, in *instance, reason string) (
 // interrupt pauses a sandbox so that the server resumes it later. If its memory cannot be saved, it saves the files.
 //
 // Preconditions: the caller holds in.op.
-func (ev *evacuator) interrupt(ctx context.Context, in *instance, reason string) {
+func (ev *evacuator) interrupt(ctx context.Context, in *instance, cause types.Cause) {
+	reason := "its node was evacuated"
+	if cause == types.CauseShutdown {
+		reason = "its host was shut down"
+	}
 	defer context.AfterFunc(ctx, func() { in.interrupt(errdefs.Unavailablef("no time was left: %v", context.Cause(ctx))) })()
 	for _, kind := range slices.Compact([]types.CheckpointKind{in.record().Engine.BestCheckpoint(), types.CheckpointFiles}) {
 		r := in.record()
 		if r.State != types.StateRunning || !in.alive() || ctx.Err() != nil {
 			return
 		}
-		r.Interrupted = true
-		in.set(&r)
-		err := ev.saver.pause(ctx, in, kind, reason)
+		err := ev.saver.pause(ctx, in, kind, cause, reason)
 		if err == nil {
 			return
 		}
-		r = in.record()
-		r.Interrupted = false
-		in.set(&r)
 		reason = fmt.Sprintf("%s; only its files were saved: %.*s", reason, maxReasonBytes, err.Error())
 	}
 }

@@ -77,7 +77,7 @@ func (in *instance) isActiveLocked(percent float64) bool {
 			return true
 		}
 	}
-	return isFrozen(&in.rec) || now().Before(in.busyUntil) || percent > 0 && float64(in.samples.newest()) >= percent
+	return in.rec.Frozen() || now().Before(in.busyUntil) || percent > 0 && float64(in.samples.newest()) >= percent
 }
 
 // checkIdle rejects the idle expiry of an active sandbox. The server decided on a report that is seconds old.

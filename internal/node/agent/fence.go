@@ -50,6 +50,6 @@ func (a *Agent) checkVolumeOwner(ctx context.Context, in *instance) error {
 func (a *Agent) fence(ctx context.Context, in *instance) {
 	defer a.release(in)
 	if why := a.checkVolumeOwner(ctx, in); why != nil {
-		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateLost, Reason: why.Error(), Type: "lost"}))
+		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateLost, Cause: types.CauseHostFailure, Reason: why.Error(), Type: "lost"}))
 	}
 }

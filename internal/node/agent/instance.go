@@ -27,6 +27,8 @@ type instance struct {
 	guardedGeneration atomic.Int64
 	// nextPoint is the ID of the recovery point that is being saved. op guards it.
 	nextPoint string
+	// wasFrozen means that the sandbox was frozen when its last pause started. op guards it.
+	wasFrozen bool
 
 	mu          sync.Mutex
 	rec         journal.Record // as last written to the journal

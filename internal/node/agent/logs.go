@@ -81,7 +81,7 @@ func (a *Agent) Logs(ctx context.Context, req *agentv1.LogsRequest) (*agentv1.Lo
 	for _, l := range r.Lines {
 		entries = append(entries, wire.LogEntry{Time: l.Time, Level: l.Level, Logger: loggerOfNode, Message: l.Message})
 	}
-	if r.State == types.StateRunning && !isFrozen(&r) {
+	if r.State == types.StateRunning && !r.Frozen() {
 		gctx, cancel := context.WithTimeout(ctx, logsTimeout)
 		defer cancel()
 		more, err := a.guests.guestLogs(gctx, in, start)

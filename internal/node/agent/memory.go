@@ -63,7 +63,7 @@ func (a *Agent) keepFiles(ctx context.Context, in *instance, k engine.Killed) {
 		return
 	}
 	reason := fmt.Sprintf("out of memory: files in memory use up the limit of %d MiB; the sandbox was paused with its files on disk", k.LimitBytes>>20)
-	if err := a.saver.pause(ctx, in, types.CheckpointFiles, reason); err != nil {
+	if err := a.saver.pause(ctx, in, types.CheckpointFiles, types.CauseOutOfMemory, reason); err != nil {
 		a.log.WarnContext(ctx, "out-of-memory sandbox not paused", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 	}
 }

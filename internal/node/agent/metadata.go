@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -24,9 +23,9 @@ func (a *Agent) SetMetadata(ctx context.Context, req *agentv1.SetMetadataRequest
 		return nil, wire.ToConnectError(in.stateError(&r))
 	}
 	r.Metadata = req.GetMetadata()
-	r.Generation++
-	if err := a.put(context.WithoutCancel(ctx), in, r, journal.Change{Type: "metadata_set", Time: now(), Sandbox: r.Sandbox}); err != nil {
+	if err := a.apply(context.WithoutCancel(ctx), in, r, transition{event: "metadata_set"}); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
+	r = in.record()
 	return &agentv1.SetMetadataResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil
 }

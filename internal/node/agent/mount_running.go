@@ -8,7 +8,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -74,7 +73,5 @@ func (gs *guests) addMount(ctx context.Context, in *instance, v types.VolumeMoun
 func (gs *guests) putMounts(ctx context.Context, in *instance, volumes []types.VolumeMount, message string) error {
 	r := in.record()
 	r.Volumes = volumes
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "info", Message: message})
-	return gs.put(ctx, in, r, journal.Change{Type: "mounts_set", Time: now(), Sandbox: r.Sandbox, Message: message})
+	return gs.apply(ctx, in, r, transition{event: "mounts_set", message: message, line: message})
 }

@@ -49,7 +49,10 @@ func (mv *mover) fromMoveManifest(p *agentv1.Parcel, generation int64) (*journal
 	}
 	r.AutoPauseKind = wire.CheckpointKind(b.GetAutoPauseKind())
 	r.State, r.Received, r.Generation, r.Deadline = types.StateMigrating, true, generation, now().Add(r.Resources.SaveTimeout(moveDeadline))
-	r.Reason, r.EndedAt = "", time.Time{}
+	r.Reason, r.EndedAt, r.Damaged = "", time.Time{}, false // a transfer verifies the checkpoint
+	if r.Cause == types.CauseLowMemory {                    // that was the other node
+		r.Cause = types.CauseMove
+	}
 	r.NeedsPoint, r.RecoveryPoint = r.WasRunning && r.RecoveryPoint.Exists(), types.RecoveryPoint{}
 	if left := p.GetLeft(); left != nil {
 		r.EndAt = now().Add(left.AsDuration())

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,10 +40,10 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 		return nil, wire.ToConnectError(err)
 	}
 	defer a.release(in)
-	r := in.record()
+	r, cause := in.record(), cmp.Or(types.Cause(req.GetCause()), types.CauseRequest) // a server of 0.4 resumes its own pauses
 	switch {
-	case r.State == types.StatePaused && r.Interrupted && !req.GetTimedOut():
-		return a.stayPaused(ctx, in)
+	case r.State == types.StatePaused && r.Interrupted && !req.GetTimedOut() && !cause.Temporary():
+		return a.stayPaused(ctx, in, cause)
 	case r.State == types.StatePaused:
 		return nil, wire.ToConnectError(errdefs.Conflictf("sandbox %s is already paused", in.id))
 	case r.State != types.StateRunning || !in.alive():
@@ -57,7 +58,7 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 		}
 		err = a.saver.autoPause(ctx, in)
 	} else {
-		err = a.saver.pause(ctx, in, wire.CheckpointKind(req.GetKind()), req.GetReason())
+		err = a.saver.pause(ctx, in, wire.CheckpointKind(req.GetKind()), cause, req.GetReason())
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)
@@ -67,21 +68,26 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 }
 
 // pause pauses a running sandbox. The caller cannot cancel it. After an error the sandbox is running, or will be once the reconcile loop
-// has thawed it. The reason is empty for a pause that a user requested. Any other pause saves files if the engine cannot save memory.
+// has thawed it. With a temporary cause, the server resumes it. A pause that no user has requested saves files if the engine cannot save
+// memory. The reason may be empty.
 //
 // The guest is authoritative until the journal records the pause: on failure, the checkpoint is deleted and then the guest is thawed.
 // Afterwards the checkpoint is authoritative, and the guest is stopped.
 //
 // Preconditions: the caller holds in.op.
-func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointKind, reason string) (err error) {
+func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointKind, cause types.Cause, reason string) (err error) {
 	startedAt := time.Now()
 	defer func() { sv.metrics.saved("pause", err, startedAt) }()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
-	if e := in.record().Engine; !e.SavesMemory() && reason != "" {
-		kind, reason = types.CheckpointFiles, e.FilesOnly(reason)
+	e := in.record().Engine
+	if !e.SavesMemory() && cause != types.CauseRequest {
+		kind = types.CheckpointFiles
 	}
-	if err := sv.putPausing(ctx, in, reason); err != nil {
+	if !e.SavesMemory() && reason != "" {
+		reason = e.FilesOnly(reason)
+	}
+	if err := sv.putPausing(ctx, in, cause, reason); err != nil {
 		return err
 	}
 	in.closeConns()
@@ -109,24 +115,40 @@ func (sv *saver) saveFrozen(ctx context.Context, in *instance, spec engine.SaveS
 	return sv.saveCheckpoint(ctx, in, in.record().Checkpoint, spec)
 }
 
-// putPausing records the ID of the pause checkpoint and the reason for the pause.
-func (sv *saver) putPausing(ctx context.Context, in *instance, reason string) error {
+// putPausing records the ID of the pause checkpoint, the cause, and the intent to run again, in one write.
+func (sv *saver) putPausing(ctx context.Context, in *instance, cause types.Cause, reason string) error {
 	r := in.record()
-	r.Reason = reason
-	r.State, r.Deadline = types.StatePausing, now().Add(in.saveTimeout(sv.cfg.PauseTimeout))
-	r.Generation++
-	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation)
-	return sv.put(ctx, in, r)
+	in.wasFrozen = r.Frozen()
+	r.Cause, r.Interrupted, r.Reason, r.PauseReason = cause, cause.Temporary(), reason, reason
+	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation+1)
+	return sv.apply(ctx, in, r, transition{to: types.StatePausing, within: in.saveTimeout(sv.cfg.PauseTimeout)})
 }
 
 // putPaused commits the pause, which makes the checkpoint authoritative.
 func (sv *saver) putPaused(ctx context.Context, in *instance, m *checkpoint.Manifest, line string) error {
 	r := in.record()
-	r.State, r.Deadline, r.Network, r.RollingBack = types.StatePaused, time.Time{}, journal.Network{}, false
 	r.Checkpoint, r.PausedAt, r.PausedKind, r.PausedBytes = m.ID, now(), m.Kind, m.Bytes
-	r.Generation++
-	r.Append(journal.Line{Time: r.PausedAt, Level: "info", Message: line})
-	return sv.put(ctx, in, r, journal.Change{Type: "paused", Time: r.PausedAt, Sandbox: r.Sandbox})
+	chosen := r.Cause == types.CauseRequest || r.Cause == types.CauseRestart || r.Cause == types.CauseTimeout && r.AutoPauseKind == m.Kind
+	if m.Kind == types.CheckpointFiles && !chosen {
+		r.Loss = types.Loss{At: r.PausedAt, Cause: r.Cause, Message: r.Reason}
+	}
+	return sv.apply(ctx, in, r, transition{to: types.StatePaused, at: r.PausedAt, event: "paused", line: line})
+}
+
+// stayPaused handles a deliberate pause of an interrupted sandbox, which the server then no longer resumes.
+//
+// Preconditions: the caller holds in.op.
+func (a *Agent) stayPaused(ctx context.Context, in *instance, cause types.Cause) (*agentv1.PauseResponse, error) {
+	r := in.record()
+	if r.AwaitsMemory() {
+		r.Reason = "" // it promises a resume
+	}
+	r.Cause, r.Interrupted = cause, false
+	if err := a.apply(context.WithoutCancel(ctx), in, r, transition{event: "paused"}); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
+	r = in.record()
+	return &agentv1.PauseResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
 }
 
 // stopGuest stops the guest of a paused sandbox.
@@ -159,10 +181,12 @@ func (sv *saver) abortPause(ctx context.Context, in *instance, cause error) erro
 		return fmt.Errorf("thaw sandbox %s: %w", in.id, err)
 	}
 	sv.log.WarnContext(ctx, "sandbox not paused", slog.String("sandbox_id", string(in.id)), slog.Any("err", cause))
-	r.State, r.Checkpoint, r.Deadline, r.Reason = types.StateRunning, "", time.Time{}, ""
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "warn", Message: fmt.Sprintf("pause failed, the sandbox is still running: %v", cause)})
-	if err := sv.put(ctx, in, r); err != nil {
+	line := fmt.Sprintf("pause failed, the sandbox is still running: %v", cause)
+	t := transition{to: types.StateRunning, level: "warn", line: line}
+	if in.wasFrozen { // the server would otherwise keep its timeout suspended
+		t.event = "thawed"
+	}
+	if err := sv.apply(ctx, in, r, t); err != nil {
 		return err
 	}
 	in.reopen()
@@ -189,7 +213,7 @@ func (sv *saver) pauseExpired(ctx context.Context, in *instance) error {
 // Preconditions: the caller holds in.op.
 func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 	r := in.record()
-	err := sv.pause(ctx, in, r.AutoPauseKind, expiryReason(&r))
+	err := sv.pause(ctx, in, r.AutoPauseKind, types.CauseTimeout, expiryReason(&r))
 	if err == nil || in.record().State != types.StateRunning {
 		return nil // any remaining work is scheduled for a retry
 	}
@@ -199,7 +223,7 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 	}
 	if r.AutoPauseKind != types.CheckpointFiles { // saving only the files needs far less memory, disk and time
 		reason := fmt.Sprintf("%s; only its files were saved: %.*s", expiryReason(&r), maxReasonBytes, err.Error())
-		if sv.pause(ctx, in, types.CheckpointFiles, reason) == nil || in.record().State != types.StateRunning {
+		if sv.pause(ctx, in, types.CheckpointFiles, types.CauseTimeout, reason) == nil || in.record().State != types.StateRunning {
 			return nil
 		}
 	}
@@ -214,9 +238,8 @@ func (sv *saver) postponePause(ctx context.Context, in *instance, delay time.Dur
 	r := in.record()
 	in.setExpireNow(false)
 	r.EndAt = now().Add(delay)
-	r.Generation++
 	message := fmt.Sprintf("the automatic pause failed, and is retried in %s: %.*s", delay, maxReasonBytes, cause.Error())
-	return sv.put(ctx, in, r, journal.Change{Type: "timeout_set", Time: now(), Sandbox: r.Sandbox, Message: message})
+	return sv.apply(ctx, in, r, transition{event: "timeout_set", message: message})
 }
 
 // reconcilePausing aborts a pause that no operation is working on.
@@ -226,7 +249,7 @@ func (sv *saver) reconcilePausing(ctx context.Context, in *instance) error {
 	err := sv.abortPause(ctx, in, errdefs.Unavailablef("the pause was aborted"))
 	if r := in.record(); err != nil && now().After(r.Deadline) {
 		reason := fmt.Sprintf("it could not be paused or thawed: %.*s", maxReasonBytes, err.Error())
-		return sv.guests.stop(ctx, in, journal.Ending{State: types.StateFailed, Reason: reason, Type: "failed"})
+		return sv.guests.stop(ctx, in, journal.Ending{State: types.StateFailed, Cause: types.CauseCrash, Reason: reason, Type: "failed"})
 	}
 	return err
 }
@@ -276,6 +299,9 @@ func (sv *saver) recoverPaused(ctx context.Context, in *instance) error {
 	}
 	if err := sv.stopGuest(ctx, in); err != nil {
 		return err
+	}
+	if r.Damaged { // the store has forgotten it
+		sv.saves.Suspect(r.Checkpoint)
 	}
 	switch {
 	case r.State == types.StatePausing:

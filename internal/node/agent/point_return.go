@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,16 +22,6 @@ const (
 	// verifyBudget limits how long the checksums of a point may delay a recovery, and with it the start of the node.
 	verifyBudget = 10 * time.Second
 )
-
-// clearObsolete clears the recovery fields that a sandbox's state makes obsolete.
-func clearObsolete(b *types.Sandbox) {
-	if b.State == types.StatePaused || b.State == types.StateDeleted {
-		b.RecoveryPoint = types.RecoveryPoint{}
-	}
-	if b.State == types.StateRunning || b.State.Ended() {
-		b.Interrupted = false
-	}
-}
 
 // checkPoint removes the recovery point from the record of a stopping sandbox, unless the sandbox can return to it.
 func (gs *guests) checkPoint(ctx context.Context, r *journal.Record, final types.SandboxState) error {
@@ -68,25 +59,23 @@ func (gs *guests) isDamaged(ctx context.Context, id string) bool {
 //
 // Preconditions: the caller holds in.op, and there is no guest.
 func (gs *guests) returnToPoint(ctx context.Context, in *instance, r journal.Record, cause string, resume bool) error {
-	if resume && gs.isDamaged(ctx, r.RecoveryPoint.Checkpoint) {
+	damaged := gs.isDamaged(ctx, r.RecoveryPoint.Checkpoint)
+	if resume && damaged {
 		resume, cause = false, cause+"; it was not resumed, because the point is damaged"
 	}
 	at, from := now(), r.RecoveryPoint.At
 	expired := !r.EndAt.IsZero() && !r.EndAt.After(at) && !r.IdleTimeout
-	r.Sandbox = r.AtRecoveryPoint()
+	r.Checkpoint, r.PausedKind, r.PausedBytes = r.RecoveryPoint.Checkpoint, r.RecoveryPoint.Kind, r.RecoveryPoint.Bytes
 	r.PausedAt, r.RecoveredAt, r.RecoveredFrom, r.Interrupted = at, at, from, resume && (!expired || !r.AutoPause)
 	if expired { // its user could not extend the timeout while it was gone
 		r.EndAt = at.Add(max(r.WakeTimeout(), time.Minute))
 	}
 	r.Reason = fmt.Sprintf("returned to its recovery point of %s: %s", from.Format(time.RFC3339), cause)
-	r.EndedAt, r.Deadline, r.Network, r.Ending = time.Time{}, time.Time{}, journal.Network{}, journal.Ending{}
-	r.RollingBack, r.WasRunning, r.Targets, r.Guarded, r.NeedsPoint = false, false, nil, false, false
+	r.Cause, r.PauseReason, r.Damaged, r.Guarded = types.CauseRecovery, r.Reason, damaged, false
 	if version, _ := gs.checkpointVersion(r.Checkpoint); version != "" {
 		r.EngineVersion = version
 	}
-	r.Generation++
-	r.Append(journal.Line{Time: at, Level: "warn", Message: "sandbox " + r.Reason})
-	if err := gs.put(ctx, in, r, journal.Change{Type: "recovered", Time: at, Sandbox: r.Sandbox}); err != nil {
+	if err := gs.apply(ctx, in, r, transition{to: types.StatePaused, at: at, event: "recovered", level: "warn", line: "sandbox " + r.Reason}); err != nil {
 		return err
 	}
 	in.nextIncarnation()
@@ -111,7 +100,7 @@ func (a *Agent) RecoverSandbox(ctx context.Context, req *agentv1.RecoverSandboxR
 	case !r.Recoverable():
 		err = errdefs.Conflictf("sandbox %s is %s, and has no recovery point to return to", in.id, r.State)
 	default:
-		err = a.guests.returnToPoint(context.WithoutCancel(ctx), in, r, r.Reason, false)
+		err = a.guests.returnToPoint(context.WithoutCancel(ctx), in, r, r.Reason, r.Interrupted)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)
@@ -131,17 +120,27 @@ func (a *Agent) expirePoint(ctx context.Context, in *instance) error {
 	return a.markDeleted(ctx, in, r, journal.Ending{State: types.StateDeleted, Reason: "its recovery point has expired", Type: "recovery_expired"})
 }
 
-// fromRecoveryPoint builds the record of an incoming sandbox whose guest is dead. lost has its latest settings, such as its outbound rules.
-func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, lost *agentv1.Sandbox, generation int64) (*journal.Record, error) {
+// fromRecoveryPoint builds the record of an incoming sandbox whose guest is dead. The request has its latest settings, such as its outbound rules.
+func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, req *agentv1.ReceiveRequest) (*journal.Record, error) {
+	lost := req.GetLost()
 	if size := p.GetSandbox().GetResources(); size != nil { // the point may precede a resize
 		lost.Resources = size
 	}
 	p.Sandbox = lost
-	r, err := mv.fromMoveManifest(p, generation)
+	r, err := mv.fromMoveManifest(p, req.GetGeneration())
 	if err != nil {
 		return nil, err
 	}
 	r.GuestLost, r.PausedAt = true, wire.TimeFromWire(lost.GetRecoveryPoint().GetAt())
+	if req.GetStayEnded() {
+		r.Ending, r.EndedAt = journal.Ending{State: types.StateLost, Reason: lost.GetReason(), Type: "arrived"}, wire.TimeFromWire(lost.GetEndedAt())
+		if lost.GetState() == agentv1.State_STATE_FAILED {
+			r.Ending.State = types.StateFailed
+		}
+		if r.EndedAt.IsZero() && !r.Interrupted {
+			r.Ending.Type = "lost"
+		}
+	}
 	return r, nil
 }
 
@@ -150,11 +149,15 @@ func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, lost *agentv1.Sandbox, gen
 // Preconditions: the caller holds in.op.
 func (mv *mover) arriveLost(ctx context.Context, in *instance) error {
 	r := in.record()
-	r.RecoveryPoint, r.GuestLost, r.Received = r.PausePoint(), false, false
-	r.Checkpoint, r.PausedAt, r.PausedKind, r.PausedBytes = "", time.Time{}, "", 0
-	r.State, r.Ending = types.StateStopping, journal.Ending{State: types.StateLost, Reason: "its node was lost", Type: "lost", Recover: r.RecoversAutomatically()}
-	r.Generation++
-	if err := mv.putDurable(ctx, in, r); err != nil {
+	r.RecoveryPoint = r.PausePoint()
+	if e := r.Ending; e.State != "" {
+		r.Reason, r.EndedAt = e.Reason, cmp.Or(r.EndedAt, now())
+		return mv.apply(ctx, in, r, transition{to: e.State, event: e.Type, line: "its recovery point arrived from another node"})
+	}
+	// A server of 0.4 leaves the recovery to the node.
+	r.Checkpoint, r.PausedBytes, r.Received = "", 0, false
+	r.Ending = journal.Ending{State: types.StateLost, Cause: types.CauseHostFailure, Reason: "its node was lost", Type: "lost", Recover: r.RecoversAutomatically()}
+	if err := mv.apply(ctx, in, r, transition{to: types.StateStopping, durable: true}); err != nil {
 		return err
 	}
 	return mv.guests.stop(ctx, in, r.Ending)
@@ -167,17 +170,4 @@ func timeLeft(r *journal.Record) lifetime {
 		return lifetime{forever: r.EndAt.IsZero(), timeout: r.Timeout}
 	}
 	return lifetime{forever: r.EndAt.IsZero(), timeout: max(r.EndAt.Sub(r.PausedAt), least)}
-}
-
-// stayPaused handles a user's pause of an interrupted sandbox, which the server then no longer resumes.
-//
-// Preconditions: the caller holds in.op.
-func (a *Agent) stayPaused(ctx context.Context, in *instance) (*agentv1.PauseResponse, error) {
-	r := in.record()
-	r.Interrupted = false
-	r.Generation++
-	if err := a.put(context.WithoutCancel(ctx), in, r, journal.Change{Type: "paused", Time: now(), Sandbox: r.Sandbox}); err != nil {
-		return nil, wire.ToConnectError(err)
-	}
-	return &agentv1.PauseResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
 }

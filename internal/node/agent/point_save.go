@@ -164,12 +164,11 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	}
 	r := in.record()
 	r.RecoveryPoint, r.NeedsPoint = types.RecoveryPoint{Checkpoint: id, At: at, Kind: m.Kind, Bytes: m.Bytes}, false
-	r.Generation++
-	change := journal.Change{Type: "checkpointed", Time: now(), Sandbox: r.Sandbox, Message: "a recovery point was saved"}
+	t := transition{event: "checkpointed", message: "a recovery point was saved"}
 	if m.Kind == types.CheckpointFiles {
-		change.Message += ", with files only"
+		t.message += ", with files only"
 	}
-	if err := sv.put(context.WithoutCancel(ctx), in, r, change); err != nil {
+	if err := sv.apply(context.WithoutCancel(ctx), in, r, t); err != nil {
 		return errors.Join(err, sv.saves.Remove(id))
 	}
 	return nil

@@ -66,7 +66,10 @@ func (mv *mover) receivedRecord(ctx context.Context, req *agentv1.ReceiveRequest
 		return nil, errdefs.Invalidf("the parcel of checkpoint %s names a different checkpoint, %.80q", id, got)
 	}
 	if req.GetLost() != nil {
-		return mv.fromRecoveryPoint(p, req.GetLost(), req.GetGeneration())
+		return mv.fromRecoveryPoint(p, req)
+	}
+	if latest := req.GetLatest(); latest != nil {
+		latest.Generation, p.Sandbox = p.GetSandbox().GetGeneration(), latest
 	}
 	return mv.fromMoveManifest(p, req.GetGeneration())
 }
@@ -81,7 +84,7 @@ func (mv *mover) admitReceived(ctx context.Context, r *journal.Record) (*instanc
 		switch have := in.record(); {
 		case have.State == types.StateMigrating && have.Received && have.Generation == r.Generation && mv.has(in):
 			return in, nil
-		case !have.State.Ended() && mv.has(in):
+		case (!have.State.Ended() || have.Recoverable() && have.Generation > r.Generation) && mv.has(in):
 			mv.release(in)
 			return nil, errdefs.Conflictf("sandbox %s is already on node %s: it is %s, with generation %d", r.ID, mv.node, have.State, have.Generation)
 		}
@@ -219,7 +222,7 @@ func (mv *mover) forgetCopy(ctx context.Context, in *instance, below int64) erro
 	case r.Last.Type == "killed" && r.Last.Sequence > mv.journal.Totals().Acknowledged:
 		// After a success, the server would ignore the kill, and a recovered copy would remain.
 		return errdefs.Unavailablef("node %s has not reported the kill of sandbox %s yet", mv.node, in.id)
-	case r.State.Ended() && !r.Recoverable() || !mv.has(in):
+	case r.Gone() || !mv.has(in):
 		return nil
 	case below > 0 && r.Generation >= below:
 		return errdefs.Conflictf("sandbox %s has generation %d on node %s, which is not below %d: it was not deleted", in.id, r.Generation, mv.node, below)

@@ -83,6 +83,7 @@ func (a *Agent) Recover(ctx context.Context) error {
 
 // loadRecord rebuilds the in-memory state for a record.
 func (a *Agent) loadRecord(r *journal.Record) *instance {
+	r.ConvertLegacy()
 	in := newInstance(r)
 	if r.Guarded {
 		in.guardedGeneration.Store(r.Generation)
@@ -136,6 +137,9 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 		a.thawUnrecorded(ctx, in)
 		err = a.guests.adopt(ctx, in)
 	}
+	if err == nil {
+		err = a.saver.pauseAgain(ctx, in)
+	}
 	if err != nil && ctx.Err() == nil {
 		a.retryLater(ctx, in, err)
 		return nil
@@ -145,7 +149,7 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 
 // thawUnrecorded thaws a guest that the previous process had frozen for a save or a backup, or just before it could record a shortage.
 func (a *Agent) thawUnrecorded(ctx context.Context, in *instance) {
-	if r := in.record(); isFrozen(&r) {
+	if r := in.record(); r.Frozen() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.StopTimeout)

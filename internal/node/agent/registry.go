@@ -96,10 +96,6 @@ func (rg *registry) drop(in *instance) {
 func (rg *registry) put(ctx context.Context, in *instance, r journal.Record, changes ...journal.Change) error {
 	old := in.record()
 	rg.clock.stamp(&old, &r)
-	clearObsolete(&r.Sandbox)
-	for i := range changes {
-		clearObsolete(&changes[i].Sandbox)
-	}
 	r, err := rg.journal.Put(ctx, r, changes...)
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
-// Resize reboots a sandbox from its files with other resources. It rejects a size that does not fit before it stops any process.
+// Resize reboots a sandbox from its files with the same or other resources. It rejects a size that does not fit before it stops any process.
 func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv1.ResizeResponse, error) {
 	a.syncClock(ctx)
 	in, err := a.visible(req.GetId())
@@ -55,30 +55,39 @@ func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resou
 	if _, err := sv.guests.mountsOf(ctx, &r); err != nil { // a host directory may be gone since it was mounted
 		return err
 	}
-	return sv.checkNotEvacuating()
+	return errors.Join(sv.checkDamage(r), sv.checkNotEvacuating())
 }
 
-// resize consists of ordinary pauses and resumes, so a crash at any point leaves a sandbox that runs or can be resumed. A sandbox that does
-// not boot with the new size gets its old one back.
+// resize consists of ordinary pauses and resumes. Each records the state that the sandbox must end in, so a crash at any point only delays
+// that.
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) resize(ctx context.Context, in *instance, size types.Resources) error {
-	before := in.record()
+	err := sv.bootWithSize(ctx, in, size)
+	return errors.Join(err, sv.pauseAgain(ctx, in))
+}
+
+// bootWithSize boots a sandbox from its files. One that does not boot with the new size gets its old one back.
+func (sv *saver) bootWithSize(ctx context.Context, in *instance, size types.Resources) error {
+	before, cause := in.record(), types.CauseRestart
+	if before.State == types.StatePaused && !before.Interrupted {
+		cause = types.CauseRequest
+	}
 	resume := func(cold bool) error {
 		r := in.record()
-		left := timeLeft(&r)
-		if before.State == types.StatePaused { // it must not expire immediately if its next pause fails
-			left.timeout = max(left.timeout, r.WakeTimeout())
+		w := &resumeSpec{lifetime: timeLeft(&r), interrupted: true, cold: cold}
+		if !cause.Temporary() { // it must not expire immediately if its next pause fails
+			w.timeout, w.pauseAgain = max(w.timeout, r.WakeTimeout()), before.PausedKind
 		}
-		return sv.resumePaused(ctx, in, &resumeSpec{lifetime: left, interrupted: true, cold: cold})
+		return sv.resumePaused(ctx, in, w)
 	}
-	if before.PausedKind == types.CheckpointMemory {
-		if err := resume(sv.guests.canExtract(&before)); err != nil {
+	if cold := sv.guests.canExtract(&before); before.PausedKind == types.CheckpointMemory {
+		if err := resume(cold); err != nil || cold && size == before.Resources {
 			return err
 		}
 	}
 	if in.record().State == types.StateRunning {
-		if err := sv.pause(ctx, in, types.CheckpointFiles, ""); err != nil {
+		if err := sv.pause(ctx, in, types.CheckpointFiles, cause, ""); err != nil {
 			return err
 		}
 	}
@@ -86,20 +95,35 @@ func (sv *saver) resize(ctx context.Context, in *instance, size types.Resources)
 	if err == nil {
 		err = resume(true)
 	}
-	if err != nil {
-		back := sv.putSize(ctx, in, before.Resources)
-		if back == nil && before.State == types.StateRunning {
-			back = resume(true)
-		}
-		if back != nil {
-			return fmt.Errorf("it is paused with its files, and `cloister sandbox resume` boots it: %w", errors.Join(err, back))
-		}
-		return err
+	if err == nil {
+		return nil
 	}
-	if before.State == types.StatePaused && !before.Interrupted {
-		return sv.pause(ctx, in, before.PausedKind, "")
+	back := sv.putSize(ctx, in, before.Resources)
+	if back == nil && cause.Temporary() {
+		if back = resume(true); back == nil && size == before.Resources {
+			return nil
+		}
 	}
-	return nil
+	if back != nil {
+		return fmt.Errorf("it is paused with its files, and `cloister sandbox resume` boots it: %w", errors.Join(err, back))
+	}
+	return err
+}
+
+// pauseAgain pauses a sandbox that runs only for its restart. If that fails, it keeps running like any other.
+//
+// Preconditions: the caller holds in.op.
+func (sv *saver) pauseAgain(ctx context.Context, in *instance) error {
+	r := in.record()
+	if r.PauseAgain == "" || r.State != types.StateRunning {
+		return nil
+	}
+	err := sv.pause(ctx, in, r.PauseAgain, types.CauseRequest, "")
+	if r = in.record(); r.State == types.StateRunning {
+		r.PauseAgain = ""
+		err = errors.Join(err, sv.put(ctx, in, r))
+	}
+	return err
 }
 
 // putSize records the resources of a sandbox that is paused with its files.
@@ -109,9 +133,7 @@ func (sv *saver) putSize(ctx context.Context, in *instance, size types.Resources
 		return nil
 	}
 	r.Resources = size
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "info", Message: "sandbox resized to " + sizeText(size)})
-	return sv.put(ctx, in, r, journal.Change{Type: "resized", Time: now(), Sandbox: r.Sandbox})
+	return sv.apply(ctx, in, r, transition{event: "resized", line: "sandbox resized to " + sizeText(size)})
 }
 
 func sizeText(size types.Resources) string {

@@ -51,7 +51,7 @@ func TestPointBeforeAResize(t *testing.T) {
 		m.check(err)
 		m.check(n.doubleMemory(m, id))
 		lost := n.sandbox(id)
-		r, err := n.mover.fromRecoveryPoint(parcel, wire.SandboxToWire(&lost), lost.Generation+1)
+		r, err := n.mover.fromRecoveryPoint(parcel, &agentv1.ReceiveRequest{Lost: wire.SandboxToWire(&lost), Generation: lost.Generation + 1})
 		m.check(err)
 		if r.Resources != saved.Resources || lost.Resources == saved.Resources {
 			m.t.Errorf("recovered with %+v; it was saved with %+v and lost with %+v", r.Resources, saved.Resources, lost.Resources)

@@ -1,11 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"syscall"
 	"time"
 
@@ -29,7 +29,10 @@ type resumeSpec struct {
 	autoPause *bool
 	permitted bool // by the server, see Guard
 	// interrupted resumes only an interrupted sandbox, with the time that it had left.
-	interrupted bool
+	interrupted  bool
+	allowDamaged bool
+	// pauseAgain is the record's PauseAgain.
+	pauseAgain types.CheckpointKind
 }
 
 // Resume resumes a paused sandbox, or sets the timeout of a running one. Concurrent calls for one sandbox restore it once.
@@ -41,7 +44,7 @@ func (a *Agent) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv
 	}
 	w := resumeSpec{
 		lifetime: lifetime{forever: req.GetTimeout() == nil, extendOnly: req.GetExtendOnly()},
-		cold:     req.GetCold(), autoPause: req.AutoPause, permitted: req.GetPermitted(), interrupted: req.GetInterrupted(),
+		cold:     req.GetCold(), autoPause: req.AutoPause, permitted: req.GetPermitted(), interrupted: req.GetInterrupted(), allowDamaged: req.GetAllowDamaged(),
 	}
 	if !w.forever {
 		if w.timeout, err = fromWireTimeout(req.GetTimeout()); err != nil {
@@ -63,8 +66,9 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 	}
 	defer sv.release(in)
 	r := in.record()
-	if w.interrupted {
-		w.lifetime = timeLeft(&r)
+	// A request shortens the timeout of an interrupted sandbox no more than that of a running one.
+	if left := timeLeft(&r); w.interrupted || r.Interrupted && w.extendOnly && later(left.end(r.PausedAt), w.end(r.PausedAt)) {
+		w.lifetime, w.interrupted = left, true
 	}
 	switch {
 	case w.interrupted && !r.Interrupted:
@@ -77,6 +81,9 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 		return false, errNoColdBoot(in.id)
 	case r.Guarded && !w.permitted:
 		return false, errGuarded(&r)
+	}
+	if err := sv.checkDamage(r); err != nil && !w.allowDamaged {
+		return false, err
 	}
 	if last := in.lastResume(); last.number != before && last.err != nil {
 		return false, last.err // a concurrent resume has just failed
@@ -91,6 +98,7 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 // Preconditions: the caller holds in.op.
 func (sv *saver) extend(ctx context.Context, in *instance, w *resumeSpec) error {
 	r := in.record()
+	r.CreditFreeze(now())
 	end, auto := w.end(now()), r.AutoPause
 	if w.extendOnly && !later(end, r.EndAt) {
 		end = r.EndAt
@@ -106,8 +114,7 @@ func (sv *saver) extend(ctx context.Context, in *instance, w *resumeSpec) error 
 		in.setExpireNow(false)
 	}
 	r.EndAt, r.AutoPause = end, auto
-	r.Generation++
-	return sv.put(ctx, in, r, journal.Change{Type: "timeout_set", Time: now(), Sandbox: r.Sandbox})
+	return sv.apply(ctx, in, r, transition{event: "timeout_set"})
 }
 
 // resumePaused resumes a paused sandbox. The caller cannot cancel it. After an error the sandbox is still paused.
@@ -148,7 +155,7 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 		return err
 	}
 	r := in.record()
-	if r.EndAt = w.end(now()); !w.interrupted {
+	if r.EndAt, r.PauseAgain = w.end(now()), w.pauseAgain; !w.interrupted {
 		r.Timeout = w.timeout
 	}
 	if w.autoPause != nil {
@@ -181,14 +188,8 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	if err := sv.checkMemory(); err != nil && r.AwaitsMemory() {
 		return err
 	}
-	r.Generation++
-	r.Deadline = now().Add(in.saveTimeout(sv.cfg.CreateTimeout))
 	return sv.pools.withCapacity(ctx, r.Resources, func() error {
-		got, err := sv.journal.Readmit(ctx, r)
-		if err == nil {
-			in.set(&got)
-		}
-		return err
+		return sv.apply(ctx, in, r, transition{to: types.StateResuming, within: in.saveTimeout(sv.cfg.CreateTimeout)})
 	})
 }
 
@@ -212,14 +213,10 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 			r.RecoveryPoint.At = at
 		}
 	}
-	r.State, r.Checkpoint, r.Deadline, r.RollingBack, r.Guarded = types.StateRunning, "", time.Time{}, false, false
-	r.PausedAt, r.PausedKind, r.PausedBytes, r.Reason = time.Time{}, "", 0, ""
 	if change == "resumed" {
 		r.Resumes++
 	}
-	r.Generation++
-	r.Append(journal.Line{Time: at, Level: "info", Message: changeMessages[change]})
-	if err := sv.put(ctx, in, r, journal.Change{Type: change, Time: at, Sandbox: r.Sandbox}); err != nil {
+	if err := sv.apply(ctx, in, r, transition{to: types.StateRunning, at: at, event: change, line: changeMessages[change]}); err != nil {
 		return err
 	}
 	in.resetBackoff()
@@ -249,23 +246,14 @@ func (sv *saver) abortResume(ctx context.Context, in *instance, cause error) err
 	if version, _ := sv.guests.checkpointVersion(r.Checkpoint); version != "" { // the failed guest may have had another version
 		r.EngineVersion = version
 	}
-	var changes []journal.Change
+	t := transition{to: types.StatePaused, level: "warn", line: fmt.Sprintf("resume failed, the sandbox is still paused: %v", cause)}
 	if r.RollingBack { // it was running until now
-		r.PausedAt = now()
-		changes = []journal.Change{{Type: "paused", Time: r.PausedAt}}
+		t.event = "paused"
 	}
 	if r.Interrupted { // the server resumes it, so no user gets the error
-		const failed = "; its resume failed: "
-		reason, _, _ := strings.Cut(r.Reason, failed)
-		r.Reason = fmt.Sprintf("%s%s%.*s", reason, failed, maxReasonBytes, cause.Error())
+		r.Reason = fmt.Sprintf("%s; its resume failed: %.*s", cmp.Or(r.PauseReason, "it was interrupted"), maxReasonBytes, cause.Error())
 	}
-	r.State, r.Deadline, r.Network, r.RollingBack = types.StatePaused, time.Time{}, journal.Network{}, false
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "warn", Message: fmt.Sprintf("resume failed, the sandbox is still paused: %v", cause)})
-	for i := range changes {
-		changes[i].Sandbox = r.Sandbox
-	}
-	return sv.put(ctx, in, r, changes...)
+	return sv.apply(ctx, in, r, t)
 }
 
 // reconcileResuming continues a rollback, or aborts a resume that no operation is working on.

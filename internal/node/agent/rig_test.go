@@ -98,7 +98,7 @@ func newTestHost(tb testing.TB) *testHost {
 	m := &testHost{
 		t: tb, dir: tb.TempDir(), host: fake.NewHost(), net: newFakeNet(), images: &fakeImages{have: map[string]image.Image{}},
 		server: &fakeServer{secret: []byte("0123456789abcdef0123456789abcdef")}, inits: map[types.SandboxID]initBody{},
-		opt:    journal.Options{Capacity: times(small(), 100), NoReserve: true},
+		opt:    journal.Options{Capacity: times(small(), 100), NoReserve: true, OnPut: func(r *journal.Record) { checkRecord(tb, r) }},
 		engine: func(e engine.Engine) engine.Engine { return e }, saves: func(c checkpoints) checkpoints { return c },
 		network: func(f *fakeNet) network { return f }, files: func(f *fakeImages) images { return f },
 		cfg: Config{ScratchDir: "/scratch", Name: "one", WarmMax: -1, MemoryPressure: func() bool { return false }},

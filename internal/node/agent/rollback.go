@@ -75,22 +75,20 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) rollbackRunning(ctx context.Context, in *instance, from *checkpoint.Held) error {
-	if err := sv.putPausing(ctx, in, ""); err != nil {
+	if err := sv.putPausing(ctx, in, types.CauseRestart, ""); err != nil {
 		return err
 	}
 	r := in.record()
 	m, err := sv.linkCheckpoint(r.Checkpoint, from, true)
 	if err == nil {
-		r.Generation++
 		r.PausedAt, r.PausedKind, r.PausedBytes = now(), m.Kind, m.Bytes
-		r, err = sv.journal.Rollback(ctx, r)
+		err = sv.apply(ctx, in, r, transition{to: types.StateResuming})
 	}
 	if err != nil {
 		err = fmt.Errorf("roll sandbox %s back: %w", in.id, err)
 		sv.retryLater(ctx, in, sv.abortPause(ctx, in, err))
 		return err
 	}
-	in.set(&r)
 	if err := sv.finishRollback(ctx, in); err != nil {
 		sv.retryLater(ctx, in, err)
 		return fmt.Errorf("roll sandbox %s back: %w: the node will retry: %w", in.id, errdefs.ErrUnavailable, err)
@@ -122,8 +120,7 @@ func (sv *saver) rollbackPaused(ctx context.Context, in *instance, from *checkpo
 	}
 	before := in.record()
 	r := before
-	r.Generation++
-	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation)
+	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation+1)
 	m, err := sv.linkCheckpoint(r.Checkpoint, from, true)
 	if err != nil {
 		return fmt.Errorf("roll sandbox %s back: %w", in.id, err)

@@ -104,7 +104,7 @@ func TestRollbackFailures(t *testing.T) {
 			t.Error("rollback succeeded although the guest cannot start")
 		}
 		advanceClock(10 * time.Minute)
-		if got := n.state(id); got != "paused" {
+		if got := n.state(id); got != "paused: it was interrupted; its resume failed: the resume was aborted" {
 			t.Errorf("after its deadline: %s", got)
 		}
 		if got := m.server.types(id); got != "created started snapshotted rolled_back paused" {

@@ -50,8 +50,7 @@ func (gs *guests) salvage(ctx context.Context, in *instance, e journal.Ending) (
 	e.Recover = e.State == types.StateLost || now().Sub(r.RecoveredAt) > minRecoveryGap
 	replaced := r.RecoveryPoint.Checkpoint
 	r.RecoveryPoint, r.Ending = types.RecoveryPoint{Checkpoint: m.ID, At: m.CreatedAt, Kind: m.Kind, Bytes: m.Bytes}, e
-	r.Generation++
-	if err := gs.putDurable(ctx, in, r); err != nil { // the guest's own files are deleted next
+	if err := gs.apply(ctx, in, r, transition{durable: true}); err != nil { // the guest's own files are deleted next
 		return e, err
 	}
 	gs.dropLater(replaced)

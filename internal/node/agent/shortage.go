@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +18,7 @@ import (
 )
 
 // When the node is short of disk space or memory, it freezes the sandboxes that package pressure names, and thaws them afterwards. A frozen
-// sandbox stays in the running state, and its Reason marks it. Freezing frees no memory, so the node also pauses its largest sandbox.
+// sandbox stays in the running state, and its Cause marks it. Freezing frees no memory, so the node also pauses its largest sandbox.
 const (
 	reasonLowDisk = "its node is low on disk space"
 	// reliefInterval is how often the node checks whether sandboxes can continue.
@@ -106,15 +105,15 @@ func (s *shortage) stopCauses(ctx context.Context, disk, memory pressure.Level, 
 		inMemory = append(inMemory, pressure.Usage{ID: in.id, Guest: guest, Bytes: f.MemoryBytes})
 	}
 	for _, u := range s.disk.Observe(disk, onDisk, at) {
-		s.stop(ctx, u, reasonLowDisk)
+		s.stop(ctx, u, types.CauseLowDisk, reasonLowDisk)
 	}
 	for _, u := range s.memory.Observe(memory, inMemory, at) {
-		s.stop(ctx, u, types.ReasonLowMemory)
+		s.stop(ctx, u, types.CauseLowMemory, types.ReasonLowMemory)
 	}
 }
 
 // stop freezes a sandbox. A build fails instead, because it holds its sandbox's op.
-func (s *shortage) stop(ctx context.Context, u pressure.Usage, why string) {
+func (s *shortage) stop(ctx context.Context, u pressure.Usage, cause types.Cause, why string) {
 	in, ok := s.get(u.ID)
 	if !ok {
 		return
@@ -132,7 +131,7 @@ func (s *shortage) stop(ctx context.Context, u pressure.Usage, why string) {
 		if in.currentIncarnation() != u.Guest {
 			return nil
 		}
-		return s.freeze(ctx, in, types.ReasonFrozen+text)
+		return s.freeze(ctx, in, cause, types.ReasonFrozen+text)
 	})
 }
 
@@ -160,20 +159,17 @@ func (s *shortage) act(in *instance, do func(context.Context, *instance) error) 
 // freeze stops the guest before it writes the record, which can take seconds on a busy disk.
 //
 // Preconditions: the caller holds in.op.
-func (s *shortage) freeze(ctx context.Context, in *instance, reason string) error {
+func (s *shortage) freeze(ctx context.Context, in *instance, cause types.Cause, reason string) error {
 	call, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
 	defer cancel()
 	err := s.freezer.Freeze(call, in.id)
 	r := in.record()
-	if isNotFound(err) || isFrozen(&r) {
+	if isNotFound(err) || r.Frozen() {
 		return err
 	}
 	s.log.WarnContext(ctx, "sandbox frozen", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
-	r.Reason = reason // also after an error, which may have left the guest frozen
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "warn", Message: "sandbox " + reason})
-	if perr := s.put(ctx, in, r, journal.Change{Type: "frozen", Time: now(), Sandbox: r.Sandbox}); perr != nil {
-		r.Generation--
+	r.Cause, r.Reason, r.FrozenAt = cause, reason, now() // also after an error, which may have left the guest frozen
+	if perr := s.apply(ctx, in, r, transition{event: "frozen", level: "warn", line: "sandbox " + reason}); perr != nil {
 		in.set(&r) // so that it is thawed
 		return perr
 	}
@@ -185,7 +181,7 @@ func (s *shortage) freeze(ctx context.Context, in *instance, reason string) erro
 // Preconditions: the caller holds in.op.
 func (s *shortage) thaw(ctx context.Context, in *instance) error {
 	r := in.record()
-	if !isFrozen(&r) {
+	if !r.Frozen() {
 		return nil
 	}
 	call, cancel := context.WithTimeout(ctx, s.cfg.StopTimeout)
@@ -195,20 +191,16 @@ func (s *shortage) thaw(ctx context.Context, in *instance) error {
 	}
 	const text = "its node has enough disk space and memory again"
 	s.log.InfoContext(ctx, "sandbox thawed", slog.String("sandbox_id", string(in.id)))
-	r.Reason = ""
-	r.Generation++
-	r.Append(journal.Line{Time: now(), Level: "info", Message: "sandbox thawed: " + text})
-	return s.put(ctx, in, r, journal.Change{Type: "thawed", Time: now(), Message: text, Sandbox: r.Sandbox})
+	r.Cause, r.Reason = "", ""
+	return s.apply(ctx, in, r, transition{event: "thawed", message: text, line: "sandbox thawed: " + text})
 }
-
-func isFrozen(r *journal.Record) bool { return types.IsFrozen(r.State, r.Reason) }
 
 // stayFrozen freezes the guest of a frozen sandbox again, which a save has thawed. After a failure, watchShortage notices its growth.
 //
 // Preconditions: the caller holds in.op.
 func (gs *guests) stayFrozen(ctx context.Context, in *instance) {
 	freezer, ok := gs.engine.(engine.Freezer)
-	if r := in.record(); !ok || !isFrozen(&r) {
+	if r := in.record(); !ok || !r.Frozen() {
 		return
 	}
 	if err := freezer.Freeze(ctx, in.id); err != nil {
@@ -222,11 +214,11 @@ func (s *shortage) relieve(disk, memory pressure.Level, at time.Time) {
 	var waiting []journal.Record
 	for _, in := range s.instances() {
 		r := in.record()
-		forMemory := strings.HasPrefix(r.Reason, types.ReasonFrozen+types.ReasonLowMemory)
+		forMemory := r.Cause == types.CauseLowMemory
 		switch {
 		case r.AwaitsMemory():
 			waiting = append(waiting, r)
-		case !isFrozen(&r):
+		case !r.Frozen():
 		case forMemory && memory.Recovered(), !forMemory && disk.Recovered():
 			s.act(in, s.thaw)
 		case forMemory:
@@ -265,7 +257,7 @@ func (s *shortage) pauseLargest(disk pressure.Level, at time.Time) {
 		if _, memory := s.cfg.Levels(); memory.Recovered() { // the previous pause has just ended
 			return nil
 		}
-		return s.saver.pause(ctx, in, types.CheckpointMemory, reason)
+		return s.saver.pause(ctx, in, types.CheckpointMemory, types.CauseLowMemory, reason)
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"sync/atomic"
-	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/cputime"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -242,7 +241,11 @@ func (a *Agent) died(ctx context.Context, in *instance, incarnation int, x engin
 	default:
 		a.log.WarnContext(ctx, "sandbox exited unexpectedly", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
 		again := r.RecoversAutomatically() && now().Sub(r.RecoveredAt) > minRecoveryGap
-		a.retryLater(ctx, in, a.guests.stop(ctx, in, journal.Ending{State: types.StateFailed, Reason: reason, Type: "failed", Recover: again}))
+		e := journal.Ending{State: types.StateFailed, Cause: types.CauseCrash, Reason: reason, Type: "failed", Recover: again}
+		if x.OOM {
+			e.Cause = types.CauseOutOfMemory
+		}
+		a.retryLater(ctx, in, a.guests.stop(ctx, in, e))
 	}
 }
 
@@ -293,8 +296,7 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 	if r.State == types.StateStopping && (r.Ending.State == types.StateDeleted || e.State != types.StateDeleted) {
 		e = r.Ending // decided earlier; only a kill overrides a loss
 	} else {
-		r.State, r.Ending = types.StateStopping, e
-		r.Generation++
+		r.Ending = e
 		if err := gs.putStopping(ctx, in, r); err != nil {
 			return err
 		}
@@ -314,17 +316,15 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 	if err := gs.checkPoint(ctx, &r, e.State); err != nil {
 		return err
 	}
-	if e.Recover && r.RecoveryPoint.Exists() {
-		return gs.returnToPoint(ctx, in, r, e.Reason, true)
+	if wasPaused := r.PauseAgain != ""; (e.Recover || wasPaused) && r.RecoveryPoint.Exists() {
+		return gs.returnToPoint(ctx, in, r, e.Reason, !wasPaused)
 	}
-	r.State, r.Reason, r.EndedAt, r.Deadline, r.RollingBack = e.State, e.Reason, now(), time.Time{}, false
-	r.Generation++
-	level := "info"
+	r.Cause, r.Reason, r.EndedAt = e.Cause, e.Reason, now()
+	t := transition{to: e.State, at: r.EndedAt, event: e.Type, line: "sandbox stopped: " + e.Reason}
 	if e.State != types.StateDeleted {
-		level = "error"
+		t.level = "error"
 	}
-	r.Append(journal.Line{Time: r.EndedAt, Level: level, Message: "sandbox stopped: " + e.Reason})
-	if err := gs.put(ctx, in, r, journal.Change{Type: e.Type, Time: r.EndedAt, Sandbox: r.Sandbox}); err != nil {
+	if err := gs.apply(ctx, in, r, t); err != nil {
 		return err
 	}
 	gs.log.InfoContext(ctx, "sandbox stopped", slog.String("sandbox_id", string(in.id)), slog.String("state", string(e.State)),
@@ -337,14 +337,14 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 //
 // Preconditions: the caller holds in.op.
 func (gs *guests) putStopping(ctx context.Context, in *instance, r journal.Record) error {
-	err := gs.put(ctx, in, r)
+	err := gs.apply(ctx, in, r, transition{to: types.StateStopping})
 	if err == nil || !errors.Is(err, errdefs.ErrUnavailable) || mayHaveFiles(&r, r.Ending) {
 		return err
 	}
 	if ferr := gs.free(ctx, in); ferr != nil {
 		return errors.Join(err, ferr)
 	}
-	return gs.put(ctx, in, r)
+	return gs.apply(ctx, in, r, transition{to: types.StateStopping})
 }
 
 // free releases a sandbox's connections, samples, guest and network. It is idempotent.
@@ -386,7 +386,7 @@ func (gs *guests) halt(ctx context.Context, in *instance) error {
 func (gs *guests) markLost(ctx context.Context, in *instance, reason string) error {
 	gs.log.WarnContext(ctx, "sandbox lost", slog.String("sandbox_id", string(in.id)), slog.String("reason", reason))
 	r := in.record()
-	return gs.stop(ctx, in, journal.Ending{State: types.StateLost, Reason: reason, Type: "lost", Recover: r.RecoversAutomatically()})
+	return gs.stop(ctx, in, journal.Ending{State: types.StateLost, Cause: types.CauseHostFailure, Reason: reason, Type: "lost", Recover: r.RecoversAutomatically()})
 }
 
 // adopt takes over a running sandbox after a restart.
@@ -394,11 +394,10 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 	if err := gs.adoptNetwork(ctx, in); err != nil {
 		return gs.markLost(ctx, in, fmt.Sprintf("the sandbox's network was missing after the node restarted: %v", err))
 	}
-	r := in.record()
-	line := journal.Line{Time: now(), Level: "info", Message: "sandbox adopted after a restart of the node"}
+	t := transition{to: types.StateRunning, event: "adopted", line: "sandbox adopted after a restart of the node"}
 	if g, err := gs.pingGuest(ctx, in, adoptTimeout, adoptTimeout); err != nil {
 		// It may only be busy, and it belongs to a user, so keep it.
-		line.Level, line.Message = "warn", line.Message+fmt.Sprintf(", but the guest agent does not respond: %v", err)
+		t.level, t.line = "warn", t.line+fmt.Sprintf(", but the guest agent does not respond: %v", err)
 		gs.log.WarnContext(ctx, "adopted sandbox does not respond", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 	} else {
 		g.close()
@@ -406,10 +405,7 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 	if !gs.watch(in) {
 		return errdefs.Unavailablef("node %s is shutting down", gs.node)
 	}
-	r.State, r.Checkpoint, r.Deadline = types.StateRunning, "", time.Time{}
-	r.Generation++
-	r.Append(line)
-	return gs.put(ctx, in, r, journal.Change{Type: "adopted", Time: line.Time, Sandbox: r.Sandbox})
+	return gs.apply(ctx, in, in.record(), t)
 }
 
 func (gs *guests) adoptNetwork(ctx context.Context, in *instance) error {

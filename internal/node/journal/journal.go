@@ -33,6 +33,8 @@ type Options struct {
 	MaxChanges int
 	// NoReserve omits the disk space that lets the journal work on a full disk. It is for tests that create hundreds of journals.
 	NoReserve bool
+	// OnPut, if set, is called with each record that replaces another. Tests check their invariants with it.
+	OnPut func(*Record)
 }
 
 // ErrDamaged means that the journal's file is corrupt.

@@ -36,8 +36,14 @@ type Record struct {
 	Guarded bool `json:"guarded,omitempty"`
 	// NeedsPoint means that a live move has left the sandbox's recovery point behind, so the node saves another.
 	NeedsPoint bool `json:"needs_point,omitempty"`
-	// GuestLost means that a received sandbox comes from its recovery point, and is lost once it arrives.
+	// GuestLost means that a received sandbox comes from its recovery point, and gets its Ending once it arrives.
 	GuestLost bool `json:"guest_lost,omitempty"`
+	// PauseAgain is the kind of the pause to which a sandbox returns that runs only for its restart.
+	PauseAgain types.CheckpointKind `json:"pause_again,omitempty"`
+	// PauseReason is the reason of an interrupted sandbox without the error of its last resume.
+	PauseReason string `json:"pause_reason,omitempty"`
+	// FrozenAt is the time up to which EndAt includes the current freeze.
+	FrozenAt time.Time `json:"frozen_at,omitzero"`
 	// Deadline is when a pause or resume times out, or when the server is reminded of a migrating sandbox.
 	Deadline time.Time `json:"deadline,omitzero"`
 	// Clock is the clock that EndAt and Deadline refer to. It is zero if unknown.
@@ -85,6 +91,7 @@ type Network struct {
 // Ending is the final state that a stopping sandbox will get.
 type Ending struct {
 	State  types.SandboxState `json:"state,omitempty"`
+	Cause  types.Cause        `json:"cause,omitempty"`
 	Reason string             `json:"reason,omitempty"`
 	// Type is the type of the change that reports it.
 	Type string `json:"type,omitempty"`

@@ -82,6 +82,9 @@ func (t *tx) read(ctx context.Context, st *sql.Stmt, key string) (Record, error)
 
 // put replaces an existing record.
 func (t *tx) put(ctx context.Context, r *Record) error {
+	if t.opt.OnPut != nil {
+		t.opt.OnPut(r)
+	}
 	raw, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("encode record %s: %w", r.ID, err)

@@ -76,6 +76,8 @@ type SandboxState struct {
 	NeedsCleanup bool
 	// Recoverable means that it is lost or has failed, and still has a recovery point.
 	Recoverable bool
+	// Frozen suspends its timeout.
+	Frozen bool
 	// Resident means that it is paused and its guest stays frozen in RAM until RetryAt.
 	Resident bool
 	// Deadline is when the server is reminded of a migrating sandbox.
@@ -187,7 +189,7 @@ func (p *planner) sandbox(b *SandboxState) {
 		}
 	case b.State != types.StateRunning:
 		p.unfinished(b)
-	case b.EndAt.IsZero() || !p.due(p.localExpiry(b)):
+	case b.EndAt.IsZero() || b.Frozen && !b.ExpireNow || !p.due(p.localExpiry(b)):
 	case b.AutoPause:
 		if p.due(b.RetryAt) {
 			p.do(ActionPause, b.ID)

@@ -40,7 +40,7 @@ func SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, erro
 	if !ok {
 		return types.Sandbox{}, errdefs.Invalidf("sandbox %s: unknown state %d", id, w.GetState())
 	}
-	return types.Sandbox{
+	s := types.Sandbox{
 		ID: id, NodeID: node, State: state, Reason: w.GetReason(), Generation: w.GetGeneration(),
 		TemplateID:   types.TemplateID(Intern(w.GetTemplateId())),
 		TemplateName: Intern(w.GetTemplateName()),
@@ -58,7 +58,10 @@ func SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, erro
 		EngineVersion: Intern(w.GetEngineVersion()), Egress: EgressFromWire(w.GetEgress()), Resumes: w.GetResumes(),
 		RecoveryPoint: recoveryPointFromWire(w.GetRecoveryPoint()), Interrupted: w.GetInterrupted(),
 		RecoveredAt: TimeFromWire(w.GetRecoveredAt()), RecoveredFrom: TimeFromWire(w.GetRecoveredFrom()),
-	}, nil
+		Cause: types.Cause(Intern(w.GetCause())), Damaged: w.GetDamaged(), Loss: lossFromWire(w.GetLoss()),
+	}
+	s.ConvertLegacy()
+	return s, nil
 }
 
 // SandboxToWire encodes a sandbox.
@@ -77,6 +80,7 @@ func SandboxToWire(s *types.Sandbox) *agentv1.Sandbox {
 		Egress: EgressToWire(s.Egress), Resumes: s.Resumes,
 		RecoveryPoint: recoveryPointToWire(s.RecoveryPoint), Interrupted: s.Interrupted,
 		RecoveredAt: TimeToWire(s.RecoveredAt), RecoveredFrom: TimeToWire(s.RecoveredFrom),
+		Cause: string(s.Cause), Damaged: s.Damaged, Loss: lossToWire(s.Loss),
 	}
 }
 
@@ -89,4 +93,15 @@ func recoveryPointToWire(p types.RecoveryPoint) *agentv1.RecoveryPoint {
 		return nil
 	}
 	return &agentv1.RecoveryPoint{CheckpointId: p.Checkpoint, At: TimeToWire(p.At), Kind: SavedKindToWire(p.Kind), Bytes: p.Bytes}
+}
+
+func lossFromWire(w *agentv1.Loss) types.Loss {
+	return types.Loss{At: TimeFromWire(w.GetAt()), Cause: types.Cause(w.GetCause()), Message: w.GetMessage()}
+}
+
+func lossToWire(l types.Loss) *agentv1.Loss {
+	if l.At.IsZero() {
+		return nil
+	}
+	return &agentv1.Loss{At: TimeToWire(l.At), Cause: string(l.Cause), Message: l.Message}
 }

@@ -145,6 +145,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.RollbackSandboxRequest]():    "RollbackSandbox",
 	reflect.TypeFor[client.RotateCARequest]():           "RotateAuthority",
 	reflect.TypeFor[client.Room]():                      "Room",
+	reflect.TypeFor[client.SandboxLoss]():               "SandboxLoss",
 	reflect.TypeFor[client.Sandbox]():                   "Sandbox",
 	reflect.TypeFor[client.Schedule]():                  "Schedule",
 	reflect.TypeFor[client.ScheduledNode]():             "ScheduledNode",

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -59,6 +60,22 @@ type Entry struct {
 	Final bool
 	// StateBeforeLoss is the sandbox's state when its node went down. It is restored if the node returns, and is otherwise empty.
 	StateBeforeLoss types.SandboxState
+	// causeBeforeLoss and reasonBeforeLoss belong to that state. Another leader gets them from the node's first report.
+	causeBeforeLoss  types.Cause
+	reasonBeforeLoss string
+}
+
+// MarkLostWithNode records that the sandbox's node is down.
+func (e *Entry) MarkLostWithNode(reason string, at time.Time) {
+	b := &e.Sandbox
+	e.StateBeforeLoss, e.causeBeforeLoss, e.reasonBeforeLoss = b.State, b.Cause, b.Reason
+	b.State, b.Cause, b.Reason, b.EndedAt = types.StateLost, types.CauseNodeDown, reason, at
+}
+
+// MarkFound reverts MarkLostWithNode.
+func (e *Entry) MarkFound() {
+	b := &e.Sandbox
+	b.State, b.Cause, b.Reason, b.EndedAt, e.StateBeforeLoss = e.StateBeforeLoss, e.causeBeforeLoss, e.reasonBeforeLoss, time.Time{}, ""
 }
 
 // Position returns the entry's sort key.

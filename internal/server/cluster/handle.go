@@ -140,26 +140,40 @@ func (c *Cluster) followMove(ctx context.Context, h *Handle) bool {
 // last milliseconds, and proxies must hold back traffic during them. If the sandbox was marked lost meanwhile, done corrects that too,
 // because the node may never have received the command.
 func (c *Cluster) MarkTransient(h Handle, from, through types.SandboxState) (done func()) {
-	c.Index.Change(h.Sandbox.ID, time.Now(), func(e *Entry) bool {
-		if e.Sandbox.State != from || e.Sandbox.Generation != h.Sandbox.Generation {
-			return false
-		}
+	cause := h.Sandbox.Cause
+	if from == types.StateRunning && through == types.StateMigrating {
+		cause = types.CauseMove
+	}
+	return c.markTransient(&h.Sandbox, from, through, cause, h.Sandbox.Reason)
+}
+
+// MarkPausing is MarkTransient for the pause of a running sandbox.
+func (c *Cluster) MarkPausing(h Handle, cause types.Cause, reason string) (done func()) {
+	return c.markTransient(&h.Sandbox, types.StateRunning, types.StatePausing, cause, reason)
+}
+
+func (c *Cluster) markTransient(box *types.Sandbox, from, through types.SandboxState, cause types.Cause, reason string) (done func()) {
+	marked := false
+	c.Index.Change(box.ID, time.Now(), func(e *Entry) bool {
+		marked = e.Sandbox.State == from && e.Sandbox.Generation == box.Generation
 		e.Sandbox.State = through
-		return true
+		e.Sandbox.Cause, cause = cause, e.Sandbox.Cause
+		e.Sandbox.Reason, reason = reason, e.Sandbox.Reason
+		return marked
 	})
 	return func() {
-		c.Index.Change(h.Sandbox.ID, time.Now(), func(e *Entry) bool {
+		c.Index.Change(box.ID, time.Now(), func(e *Entry) bool {
 			switch {
-			case e.Sandbox.Generation != h.Sandbox.Generation:
+			case !marked || e.Sandbox.Generation != box.Generation:
 				return false
 			case e.Sandbox.State == through:
-				e.Sandbox.State = from
+				e.Sandbox.State, e.Sandbox.Cause, e.Sandbox.Reason = from, cause, reason
 			case e.StateBeforeLoss != through:
 				return false
-			case from == types.StatePaused: // a paused sandbox is not lost with its node
-				e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt, e.StateBeforeLoss = from, "", time.Time{}, ""
 			default:
-				e.StateBeforeLoss = from
+				if e.StateBeforeLoss, e.causeBeforeLoss, e.reasonBeforeLoss = from, cause, reason; from == types.StatePaused {
+					e.MarkFound() // a paused sandbox is not lost with its node
+				}
 			}
 			return true
 		})

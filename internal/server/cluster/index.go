@@ -170,7 +170,7 @@ func (x *Index) replace(e *Entry, now time.Time) {
 		}
 	}
 	if e.Sandbox.State == types.StateDeleted {
-		e.Sandbox.Metadata = nil
+		e.Sandbox.Metadata, e.Sandbox.Cause, e.Sandbox.Interrupted = nil, "", false
 	} else {
 		x.list(e)
 		x.count(&e.Sandbox, 1)

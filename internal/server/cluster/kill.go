@@ -14,7 +14,7 @@ const KillReason = "killed on request"
 
 // nodeDownError returns the error for a sandbox whose node is down.
 func (c *Cluster) nodeDownError(box types.Sandbox) error {
-	if box.Reason != "" {
+	if box.Cause == types.CauseNodeDown {
 		return errdefs.Unavailablef("sandbox %s cannot be reached: %s", box.ID, box.Reason)
 	}
 	return errdefs.Unavailablef("sandbox %s cannot be reached: its node %s is not responding", box.ID, box.NodeID)

@@ -187,6 +187,9 @@ func (c *Cluster) Live(ctx context.Context, id types.SandboxID) (types.Sandbox, 
 	if box.State == types.StateLost && (c.Nodes.IsDown(box.NodeID) || c.Index.mayReturn(id)) {
 		return types.Sandbox{}, c.nodeDownError(box)
 	}
+	if box.Recoverable() && box.Interrupted {
+		return types.Sandbox{}, c.recovering(id, box.NodeID)
+	}
 	if box.Recoverable() {
 		return types.Sandbox{}, errdefs.NotFoundf("sandbox %s has ended (%s): %s; `cloister sandbox recover %[1]s` returns it to its recovery point of %[4]s",
 			id, box.State, box.Reason, box.RecoveryPoint.At.Format(time.RFC3339))

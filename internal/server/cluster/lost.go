@@ -78,6 +78,7 @@ func (c *Cluster) loadLost(ctx context.Context, documents Documents) error {
 			return fmt.Errorf("read lost sandbox %s: %w", id, err)
 		}
 		box := &r.Sandbox
+		box.ConvertLegacy()
 		l.stored[box.ID] = r.version()
 		expired := r.StateBeforeLoss == "" && c.Started.Sub(box.EndedAt) > maxLostAge
 		// A moved sandbox that cannot return has no placement anymore.

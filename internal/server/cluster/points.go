@@ -63,6 +63,12 @@ func (p *PointRecords) Has(id types.SandboxID) bool {
 	return ok
 }
 
+// Protects reports whether a sandbox's current recovery point is replicated.
+func (p *PointRecords) Protects(box *types.Sandbox) bool {
+	r, ok := p.Get(box.ID)
+	return ok && r.Checkpoint == box.RecoveryPoint.Checkpoint
+}
+
 // All returns all records.
 func (p *PointRecords) All() map[types.SandboxID]PointRecord {
 	p.mu.RLock()
@@ -79,7 +85,7 @@ func (p *PointRecords) retain(r types.Replica) {
 		return
 	}
 	box.RecoveryPoint = box.PausePoint()
-	r.Sandbox = &box
+	r.Sandbox, r.Latest = &box, nil
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.all[r.ID] = PointRecord{Replica: r, Unsaved: true}

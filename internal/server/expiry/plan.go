@@ -87,7 +87,7 @@ func Plan(now time.Time, items []Item, p Policy) []Verdict {
 func (p Policy) decide(now time.Time, it *Item) Verdict {
 	s := &it.Sandbox
 	v := Verdict{ID: s.ID, Generation: s.Generation}
-	if s.State != types.StateRunning || s.EndAt.IsZero() {
+	if s.State != types.StateRunning || s.EndAt.IsZero() || s.Frozen() {
 		v.Kind = Nothing
 		return v
 	}

@@ -17,7 +17,7 @@ func (ms *Manager) Evict(ctx context.Context, m ClusterMember) error {
 	}
 	asked, cancel := context.WithTimeout(ctx, evictTimeout)
 	defer cancel()
-	if ms.admission.nodes.RemoveNode(asked, m.ID, true) == nil {
+	if ms.admission.nodes.ExpelNode(asked, m.ID) == nil {
 		return nil
 	}
 	n, err := ms.admission.nodes.GetNode(ctx, m.ID)

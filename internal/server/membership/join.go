@@ -81,7 +81,7 @@ type Gate interface {
 // nodeRemover removes nodes and their records from the cluster.
 type nodeRemover interface {
 	GetNode(ctx context.Context, idOrName string) (cluster.Node, error)
-	RemoveNode(ctx context.Context, idOrName string, force bool) error
+	ExpelNode(ctx context.Context, idOrName string) error
 	// LeaveNode handles a node's own request to leave. TakeOut sends nothing to the node if away is set.
 	LeaveNode(ctx context.Context, id types.NodeID, force bool) error
 	Evict(ctx context.Context, n cluster.Node, force, away bool) error

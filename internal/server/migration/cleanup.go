@@ -96,7 +96,7 @@ func (mg *Migrator) forgetStale(ctx context.Context, p types.Placement) error {
 // confirmed reports whether the index has the live copy that a placement names.
 func (mg *Migrator) confirmed(p types.Placement) bool {
 	box, ok := mg.cluster.Index.Get(p.ID)
-	return ok && box.NodeID == p.Node && box.Generation >= p.Generation && box.State != types.StateMigrating && !box.State.Ended()
+	return ok && box.NodeID == p.Node && box.Generation >= p.Generation && box.State != types.StateMigrating && (!box.State.Ended() || box.AwaitsRecovery())
 }
 
 // hasLiveCopy reports whether a node has a live copy of a sandbox.

@@ -17,7 +17,8 @@ func (n *nodeView) ephemeral() bool { return n.labels[types.LabelEphemeral] != "
 // lasts reports whether a copy on a node is safe from a planned removal. An ephemeral node has to do if there is no other.
 func (p *copyPlan) lasts(n *nodeView) bool { return !n.leaving && (!n.ephemeral() || !p.permanent) }
 
-// pausedOnLeavingNodes returns the paused sandboxes of the nodes that are leaving, the smallest first.
+// pausedOnLeavingNodes returns the paused sandboxes of the nodes that are leaving, the smallest first. It includes the recoverable ones, as
+// if they were paused at their points.
 func (p *copyPlan) pausedOnLeavingNodes() (out []*types.Sandbox) {
 	leaving := map[types.NodeID]bool{}
 	for i := range p.nodes {
@@ -28,6 +29,11 @@ func (p *copyPlan) pausedOnLeavingNodes() (out []*types.Sandbox) {
 	for i := range p.paused {
 		if leaving[p.paused[i].NodeID] {
 			out = append(out, &p.paused[i])
+		}
+	}
+	for i := range p.pointed {
+		if box := &p.pointed[i]; leaving[box.NodeID] && box.AwaitsRecovery() {
+			out = append(out, new(box.AtRecoveryPoint()))
 		}
 	}
 	slices.SortFunc(out, func(a, b *types.Sandbox) int { return cmp.Compare(a.PausedBytes, b.PausedBytes) })
@@ -73,6 +79,9 @@ func planEvacuations(v *copyView) map[types.NodeID]*nodev1.EvacuationProgress {
 // isStored reports whether a paused sandbox would survive the loss of all nodes that are leaving.
 func (p *copyPlan) isStored(box *types.Sandbox) bool {
 	r := p.records[box.ID]
+	if box.RecoveryPoint.Exists() {
+		r = p.recordOf(box.ID)
+	}
 	stays := func(id types.NodeID) bool {
 		n := p.node(id)
 		return n != nil && n.ready && !n.leaving && n.holds(box.Checkpoint)

@@ -48,7 +48,7 @@ func (t *transfer) generation() int64 { return t.parcel.GetSandbox().GetGenerati
 
 func (t *transfer) rollbackGeneration() int64 { return t.generation() + 1 }
 
-// Move moves a running or paused sandbox to another node. Storing the placement is the commit point. A failure before it leaves the sandbox
+// Move moves a running, paused or recoverable sandbox to another node. Storing the placement is the commit point. A failure before it leaves the sandbox
 // on the source. After it, runReconcile completes the move or rolls it back. Errors: ErrConflict if the sandbox cannot be moved now,
 // ErrExhausted if no node accepts it, and those of the nodes.
 func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
@@ -57,6 +57,9 @@ func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox
 		return types.Sandbox{}, errInProgress(id)
 	}
 	defer release()
+	if box, _ := mg.cluster.Index.Get(id); box.AwaitsRecovery() {
+		return mg.moveRecoverable(ctx, box, "")
+	}
 	return mg.moveTo(ctx, id, "", false)
 }
 
@@ -66,6 +69,10 @@ func errInProgress(id types.SandboxID) error {
 
 // CheckMove returns the error that Move would return before it contacts a node, or nil.
 func (mg *Migrator) CheckMove(ctx context.Context, id types.SandboxID) error {
+	if box, _ := mg.cluster.Index.Get(id); box.AwaitsRecovery() {
+		_, err := mg.planRecoverable(ctx, &box, "")
+		return err
+	}
 	_, err := mg.planMove(ctx, id, "", false)
 	return err
 }
@@ -123,11 +130,15 @@ func (mg *Migrator) moveTo(ctx context.Context, id types.SandboxID, only types.N
 		return types.Sandbox{}, errors.Join(t.explain(err), mg.rollBack(ctx, t, err))
 	}
 	mg.forgetCopy(ctx, id, t.Sandbox.NodeID, t.generation())
-	mg.cluster.Emit(ctx, cluster.Event{
-		Type: "moved", NodeID: t.to, SandboxID: id, Message: fmt.Sprintf("moved from node %s to node %s", t.Sandbox.NodeID, t.to),
-		Fields: map[string]string{"from": string(t.Sandbox.NodeID), "to": string(t.to)},
-	})
+	mg.emitMoved(ctx, id, t.Sandbox.NodeID, t.to)
 	return box, nil
+}
+
+func (mg *Migrator) emitMoved(ctx context.Context, id types.SandboxID, from, to types.NodeID) {
+	mg.cluster.Emit(ctx, cluster.Event{
+		Type: "moved", NodeID: to, SandboxID: id, Message: fmt.Sprintf("moved from node %s to node %s", from, to),
+		Fields: map[string]string{"from": string(from), "to": string(to)},
+	})
 }
 
 // planMove finds the sandbox and its candidate targets. Errors: ErrConflict, ErrExhausted, with the reason.

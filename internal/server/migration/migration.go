@@ -35,6 +35,7 @@ type Migrator struct {
 func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager, vols *volumes.Manager) *Migrator {
 	mg := &Migrator{cluster: cl, templates: cat, sandboxes: ctl, volumes: vols, Replication: newCopies()}
 	ctl.MoveForResume, ctl.Requirements = mg.moveForResume, mg.moveRequest
+	ctl.MoveRecoverable = mg.moveRecoverable
 	return mg
 }
 

@@ -14,8 +14,8 @@ import (
 )
 
 // A recovery point is replicated like the checkpoint of a paused sandbox, but gets a point record. Nothing is recovered from that while the
-// guest may run. The guest is certainly dead once its node has left the cluster, or responds that it no longer has it. The record is then
-// promoted to a replica record.
+// guest may run. The record is promoted to a replica record once its node has left the cluster, or responds that it no longer has the
+// guest. The sandbox then arrives on another node, still ended.
 
 // recordOf returns the record that names a sandbox's newest copies.
 func (v *copyView) recordOf(id types.SandboxID) types.Replica {
@@ -39,12 +39,12 @@ func (p *copyPlan) pointJob(id types.SandboxID, r *cluster.PointRecord) jobKind 
 	box, indexed := p.sandbox(id)
 	replica, replicated := p.records[id]
 	home := p.node(p.homeOf(id))
-	dead := home == nil || home.ready && (!indexed || box.State.Ended() && !box.Recoverable())
+	dead := home == nil || home.ready && (!indexed || box.Gone())
 	switch {
 	case p.restoring, replicated && replica.Sandbox != nil:
 	case replicated, box.State == types.StateDeleted, dead && !p.hasCopy(&r.Replica):
 		return jobDeletePoint
-	case dead:
+	case dead, home.ready && home.leaving && box.AwaitsRecovery() && p.isStored(new(box.AtRecoveryPoint())):
 		return jobPromotePoint
 	case indexed && (r.Unsaved || !sameSettings(&box, r.Sandbox)):
 		return jobSavePoint
@@ -60,9 +60,9 @@ func (p *copyPlan) hasCopy(r *types.Replica) bool {
 	})
 }
 
-// sameSettings compares the settings that a recovery must not revert, and that can change while a sandbox runs.
+// sameSettings compares the condition and the settings that a recovery must not revert, and that can change while a sandbox runs.
 func sameSettings(a, b *types.Sandbox) bool {
-	return a.AutoPause == b.AutoPause && a.AllowInternet == b.AllowInternet && a.EndAt.IsZero() == b.EndAt.IsZero() &&
+	return a.AwaitsRecovery() == b.AwaitsRecovery() && a.Interrupted == b.Interrupted && a.AutoPause == b.AutoPause && a.AllowInternet == b.AllowInternet && a.EndAt.IsZero() == b.EndAt.IsZero() &&
 		reflect.DeepEqual(a.Egress, b.Egress) && reflect.DeepEqual(a.Metadata, b.Metadata)
 }
 
@@ -84,6 +84,9 @@ func isOlder(checkpoint, than string) bool {
 // withCurrentSettings returns a point record with the settings and the generation from the index, if it has the sandbox.
 func (mg *Migrator) withCurrentSettings(r types.Replica) types.Replica {
 	if box, ok := mg.cluster.Index.Get(r.ID); ok && box.Generation >= r.Sandbox.Generation && box.State != types.StateDeleted {
+		if box.Gone() { // its node has lost the point too, and so has not decided whether it returns
+			box.State, box.Cause = r.Sandbox.State, r.Sandbox.Cause
+		}
 		box.RecoveryPoint = r.Sandbox.RecoveryPoint
 		r.Sandbox = &box
 	}
@@ -99,6 +102,7 @@ func (mg *Migrator) publishPoint(ctx context.Context, r types.Replica) error {
 		}
 		old.Generation = r.Generation // a point stays the same while the sandbox's generation rises
 		mergeCopies(&r, &old.Replica)
+		r.MayRun = old.MayRun
 		r = mg.withCurrentSettings(r)
 		return &r
 	})
@@ -134,25 +138,33 @@ func (mg *Migrator) promotePoint(ctx context.Context, r types.Replica) error {
 		return nil
 	}
 	defer release()
-	current, ok := mg.cluster.Points.Get(r.ID)
-	if !ok || mg.cluster.Index.IsDeleted(r.ID) || mg.cluster.Records.KillPending(r.ID) || len(mg.cluster.Orphans.Of(r.ID)) > 0 {
-		return errdefs.Conflictf("sandbox %s was killed, or a node has a copy from a move", r.ID)
+	_, err := mg.promoteLocked(ctx, r.ID)
+	return err
+}
+
+// promoteLocked is promotePoint for a caller that holds the sandbox's lock. It returns the replica record.
+func (mg *Migrator) promoteLocked(ctx context.Context, id types.SandboxID) (r types.Replica, err error) {
+	current, ok := mg.cluster.Points.Get(id)
+	if !ok || mg.cluster.Index.IsDeleted(id) || mg.cluster.Records.KillPending(id) || len(mg.cluster.Orphans.Of(id)) > 0 {
+		return r, errdefs.Conflictf("sandbox %s was killed, or a node has a copy from a move", id)
 	}
 	r = mg.withCurrentSettings(current.Replica)
 	if mg.cluster.Nodes.Has(r.Home) {
-		box, known, err := mg.getFromNode(ctx, r.ID, r.Home)
-		if err != nil {
-			return err
+		box, known, err := mg.getFromNode(ctx, id, r.Home)
+		switch {
+		case err != nil:
+			return r, err
+		case box.Recoverable() && box.RecoveryPoint.Checkpoint == r.Checkpoint:
+			r.Sandbox = &box
+		case known && (!box.Gone() || box.State == types.StateDeleted):
+			return r, errdefs.Conflictf("sandbox %s is %s on node %s", id, box.State, r.Home)
 		}
-		if known && (!box.State.Ended() || box.State == types.StateDeleted || box.Recoverable()) {
-			return errdefs.Conflictf("sandbox %s is %s on node %s", r.ID, box.State, r.Home)
-		}
-		r.Generation = max(r.Generation, box.Generation)
+		r.Generation, r.MayRun = max(r.Generation, box.Generation), false
 	}
 	r.MadeOn, r.At = r.MadeOn.WithRules(r.Sandbox.Egress).WithMounts(r.Sandbox.Volumes).WithRecovery(), time.Now().UTC()
 	if err := mg.cluster.Replicas.CreateReplica(ctx, r); err != nil {
-		return errors.Join(err, mg.cluster.ReloadReplica(ctx, r.ID))
+		return r, errors.Join(err, mg.cluster.ReloadReplica(ctx, id))
 	}
-	mg.cluster.Records.SetReplica(r.ID, &r)
-	return nil
+	mg.cluster.Records.SetReplica(id, &r)
+	return r, nil
 }

@@ -40,8 +40,14 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
 	defer cancel()
 	_, err = agent.Guard(ctx, &agentv1.GuardRequest{Id: string(r.ID), Generation: r.Generation, Guarded: true})
-	if err = wire.FromNode(r.Home, err); err != nil {
+	if err = wire.FromNode(r.Home, err); errors.Is(err, errdefs.ErrConflict) { // a node does not report a failed resume
+		_, _ = mg.cluster.Refresh(ctx, cluster.Handle{Sandbox: box, Agent: agent}) // the job is retried
+	}
+	if err != nil {
 		return fmt.Errorf("node %s: guard sandbox %s: %w", r.Home, r.ID, err)
+	}
+	if _, pausing := wire.ParsePauseID(r.Checkpoint); box.Generation > pausing+1 {
+		r.Latest = &box
 	}
 	old, had := mg.cluster.Records.Replica(r.ID)
 	if had {
@@ -194,14 +200,20 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 	if err := mg.cluster.Fetch(ctx, r.Home, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
 		mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "image of a lost sandbox not fetched", slog.String("sandbox_id", string(r.ID)), cluster.NodeAttr(r.Home), cluster.ErrAttr(err))
 	}
+	box, indexed := mg.cluster.Index.Get(r.ID)
 	req := &agentv1.ReceiveRequest{CheckpointId: r.Checkpoint, Bucket: r.Bucket, Generation: r.Generation, Keys: mg.cluster.CopyKeys(r.Checkpoint, r.ImageDigest)}
 	if r.Sandbox != nil {
-		req.Lost = wire.SandboxToWire(r.Sandbox)
+		req.Lost, req.StayEnded = wire.SandboxToWire(onArrival(&r)), true
+	}
+	if indexed && box.State == types.StatePaused && box.Checkpoint == r.Checkpoint {
+		req.Latest = wire.SandboxToWire(&box)
+	} else if r.Latest != nil {
+		req.Latest = wire.SandboxToWire(r.Latest)
 	}
 	for _, h := range r.Holders {
 		req.Peers = append(req.Peers, mg.cluster.Nodes.Peer(h))
 	}
-	if box, ok := mg.cluster.Index.Get(r.ID); !ok || box.NodeID != r.Home || box.Generation < r.Generation {
+	if !indexed || box.NodeID != r.Home || box.Generation < r.Generation {
 		if _, err = agent.Receive(ctx, req); err != nil && !errors.Is(wire.FromNode(r.Home, err), errdefs.ErrConflict) {
 			return fmt.Errorf("recover sandbox %s on node %s: %w", r.ID, r.Home, wire.FromNode(r.Home, err))
 		}

@@ -74,6 +74,8 @@ type nodeView struct {
 	lost        bool
 	// leaving means that the node is being evacuated.
 	leaving bool
+	// storesCauses means that the node has types.CapabilityCauses.
+	storesCauses bool
 	// lowDisk means that the node would evict unused images.
 	lowDisk bool
 	// joined is set for a node that registered recently.
@@ -269,8 +271,9 @@ func (p *copyPlan) newHome(r types.Replica) *nodeView {
 		made = p.compatOf(r.Home)
 	}
 	bounds := p.constraints(r.TemplateID, r.Where)
+	anyVersion := r.Sandbox == nil || !needsCauses(onArrival(&r))
 	suits := func(n *nodeView) bool {
-		return !n.leaving && n.compat.CanRestore(made) && n.runs(r.Engine) && n.mayRecover(&r) && bounds.Allows(n.labels, n.taints)
+		return !n.leaving && (anyVersion || n.storesCauses) && n.compat.CanRestore(made) && n.runs(r.Engine) && n.mayRecover(&r) && bounds.Allows(n.labels, n.taints)
 	}
 	to := p.best(func(n *nodeView) bool {
 		return slices.Contains(r.Holders, n.id) && n.holds(r.Checkpoint) && suits(n) && !p.skip((&Job{kind: jobRecover, Node: n.id, replica: r}).key())
@@ -294,7 +297,7 @@ func (n *nodeView) holds(checkpoint string) bool {
 // smallest first.
 func (p *copyPlan) replications() {
 	for _, box := range p.pausedOnLeavingNodes() {
-		if !p.replicate(box, p.records[box.ID]) {
+		if !box.RecoveryPoint.Exists() && !p.replicate(box, p.records[box.ID]) {
 			return
 		}
 	}

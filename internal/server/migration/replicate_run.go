@@ -207,7 +207,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
-			return ok && !box.State.Ended()
+			return ok && !box.Gone()
 		},
 	}
 	p := mg.Replication
@@ -225,7 +225,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
 			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects,
-			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID],
+			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).StoresCauses,
 		})
 	}
 	return v, nil

@@ -33,7 +33,7 @@ func (mg *Migrator) Groups(node types.NodeID, ids []types.SandboxID) (groups []G
 	for _, id := range ids {
 		box, _ := mg.cluster.Index.Get(id) // one that has just ended has no volumes
 		g := Group{Node: node, Sandboxes: []types.Sandbox{box}, Volumes: mg.volumes.SingleNode(&box)}
-		if len(g.Volumes) == 0 && (box.Engine.SavesMemory() || box.State == types.StatePaused) {
+		if box.State.Ended() || len(g.Volumes) == 0 && (box.Engine.SavesMemory() || box.State == types.StatePaused) {
 			alone = append(alone, id)
 			continue
 		}
@@ -87,7 +87,8 @@ func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) (ta
 }
 
 // MoveGroup moves a group to another node. A volume can leave its node only while no guest has it open, so MoveGroup pauses the running
-// sandboxes, and resumes them afterward on whichever node has the volumes. If the server exits meanwhile, they stay paused.
+// sandboxes, and resumes them afterward on whichever node has the volumes. They are interrupted meanwhile, so a failure only
+// delays that, except on a node of 0.4.
 // Errors: those of Move.
 func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) error {
 	targets, err := mg.PlanGroup(ctx, g, withLocal)
@@ -97,7 +98,7 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) err
 	timeouts := map[types.SandboxID]time.Duration{}
 	err = mg.moveGroup(ctx, g, targets, timeouts)
 	for id, timeout := range timeouts {
-		if _, _, resumeErr := mg.sandboxes.Connect(context.WithoutCancel(ctx), id, sandboxes.ConnectRequest{Timeout: timeout}); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
+		if resumeErr := mg.resumeMember(context.WithoutCancel(ctx), g, id, timeout); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
 			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused for a move, and not resumed: " + resumeErr.Error()})
 			err = errors.Join(err, resumeErr)
 		}
@@ -105,6 +106,15 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) err
 	if err != nil && len(timeouts) > 0 {
 		return cluster.MarkedAs(err, ErrDisturbed)
 	}
+	return err
+}
+
+// resumeMember resumes a sandbox that MoveGroup has paused, unless its user has paused it too. Only a node of 0.4 needs the timeout.
+func (mg *Migrator) resumeMember(ctx context.Context, g *Group, id types.SandboxID, timeout time.Duration) error {
+	if mg.cluster.Nodes.RecordOf(g.Node).StoresCauses {
+		return mg.sandboxes.Continue(ctx, id)
+	}
+	_, _, err := mg.sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: timeout})
 	return err
 }
 
@@ -145,7 +155,7 @@ func (mg *Migrator) pauseAll(ctx context.Context, g *Group, timeouts map[types.S
 		box, err := mg.cluster.Live(ctx, g.Sandboxes[i].ID)
 		if err == nil && box.State != types.StatePaused {
 			timeout := remainingTimeout(&box, time.Now())
-			if box, err = mg.sandboxes.PauseFor(ctx, box.ID, "its node is being drained"); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
+			if box, err = mg.sandboxes.PauseFor(ctx, box.ID, types.CauseMove, "its node is being drained"); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
 				timeouts[g.Sandboxes[i].ID] = timeout // a node that did not respond may have paused it
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
@@ -73,7 +72,7 @@ func (ns *Manager) planSandboxes(ctx context.Context, node types.NodeID, req Dra
 		}
 		steps, stays[id] = append(steps, step), step.Action == actionStay
 	}
-	groups, alone := ns.migration.Groups(node, ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() }))
+	groups, alone := ns.migration.Groups(node, ns.cluster.Index.OnNode(node, mustMove))
 	for _, id := range alone {
 		add(id, ns.migration.CheckMove(ctx, id))
 	}

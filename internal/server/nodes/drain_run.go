@@ -97,7 +97,7 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		})
 		return 1
 	}
-	here := ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
+	here := ns.cluster.Index.OnNode(node, mustMove)
 	ns.drains.change(node, func(g *drainState) { g.left = len(here) })
 	ns.drainSandboxes(ctx, node, here, d, late)
 	waiting := append(ns.evacuateBuilds(ctx, node), ns.volumes.Drain(ctx, node, func(what string) bool {
@@ -117,7 +117,7 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 	if n := ns.templates.Builds.CountOnNode(node); n > 0 {
 		waiting = append(waiting, fmt.Sprintf("%d builds are in progress", n))
 	}
-	left := ns.cluster.Index.OnNode(node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
+	left := ns.cluster.Index.OnNode(node, mustMove)
 	ns.drains.change(node, func(g *drainState) {
 		g.left, g.waiting = len(left), waiting
 		g.stuck = g.stuckReason(left, ns.cluster.Nodes.IsOnlySchedulable(node))
@@ -129,6 +129,9 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 	})
 	return len(left) + len(waiting)
 }
+
+// mustMove reports whether a node has a guest or a checkpoint of a sandbox.
+func mustMove(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() || e.Sandbox.AwaitsRecovery() }
 
 // drainSandboxes tries once to move each sandbox that is not in backoff.
 func (ns *Manager) drainSandboxes(ctx context.Context, node types.NodeID, ids []types.SandboxID, d types.NodeDrain, late bool) {

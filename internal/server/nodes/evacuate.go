@@ -97,7 +97,7 @@ func (ns *Manager) removeEvacuated(ctx context.Context) {
 	for !ns.cluster.Limits.Standalone && retry.Wait(ctx, interval) {
 		evacuated := ns.cluster.Nodes.Evacuated()
 		for _, id := range evacuated {
-			live := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() || cluster.IsLostWithNode(e) })
+			live := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool { return mustMove(e) || cluster.IsLostWithNode(e) })
 			n, err := ns.GetNode(ctx, string(id))
 			if err != nil || len(live) > 0 || !slices.Contains(before, id) || ns.cluster.MayDelete(ctx) != nil {
 				continue

@@ -1,10 +1,12 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -14,8 +16,26 @@ import (
 )
 
 // RemoveNode permanently removes a node from the cluster. It first recovers the node's paused sandboxes from their replicas. If the node is down,
-// its other sandboxes return to their replicated recovery points. All its other data is lost. Errors: ErrNotFound; ErrConflict for a reachable node with sandboxes, unless force is set.
+// the request is the operator's statement that its host is off, and its other sandboxes return to their replicated recovery points. All its
+// other data is lost. Errors: ErrNotFound; ErrConflict for a reachable node with sandboxes, unless force is set.
 func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) error {
+	return ns.removeNode(ctx, idOrName, removal{force: force, hostIsOff: true})
+}
+
+// ExpelNode is a forced RemoveNode without any statement about the host.
+func (ns *Manager) ExpelNode(ctx context.Context, idOrName string) error {
+	return ns.removeNode(ctx, idOrName, removal{force: true})
+}
+
+// removal has the options of a node's removal.
+type removal struct {
+	// force abandons what only the node has. away means that the node cannot be sent commands.
+	force, away bool
+	// hostIsOff is an operator's statement. Without it, the guests of a node that is down may still run.
+	hostIsOff bool
+}
+
+func (ns *Manager) removeNode(ctx context.Context, idOrName string, how removal) error {
 	if ns.cluster.Limits.Standalone {
 		return errdefs.Unsupportedf("remove node %s: only the server can remove nodes; run the command there, or run `cloister leave` on the node", idOrName)
 	}
@@ -26,7 +46,7 @@ func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) 
 	if err != nil {
 		return err
 	}
-	if err := ns.cluster.AwaitNode(ctx, n.ID); err != nil && !force {
+	if err := ns.cluster.AwaitNode(ctx, n.ID); err != nil && !how.force {
 		return err
 	}
 	if err := ns.awaitVerdict(ctx, n); err != nil {
@@ -35,7 +55,8 @@ func (ns *Manager) RemoveNode(ctx context.Context, idOrName string, force bool) 
 	if err := ns.members.RevokePodTokens(ctx); err != nil { // first, so that the node cannot rejoin in between
 		return err
 	}
-	return ns.Evict(ctx, n, force, ns.cluster.Nodes.IsDown(n.ID))
+	how.away = ns.cluster.Nodes.IsDown(n.ID)
+	return ns.evict(ctx, n, how)
 }
 
 // awaitVerdict waits until a suspect node with replicated recovery points is ready or down. Its removal would otherwise kill the sandboxes
@@ -69,10 +90,15 @@ func (ns *Manager) removeUnregistered(ctx context.Context, idOrName string, unkn
 	return unknown
 }
 
-// Evict removes a node. away means that the node cannot be sent commands.
+// Evict removes a node whose host may still be on. away means that the node cannot be sent commands.
 func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) error {
+	return ns.evict(ctx, n, removal{force: force, away: away})
+}
+
+func (ns *Manager) evict(ctx context.Context, n cluster.Node, how removal) error {
+	force, away := how.force, how.away
 	here := ns.cluster.Index.OnNode(n.ID, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
-	if err := ns.CheckEmpty(n.ID, n.Name, away); err != nil && !force {
+	if err := cmp.Or(ns.CheckEmpty(n.ID, n.Name, away), ns.checkWriters(n, how)); err != nil && !force {
 		return err
 	}
 	if ns.cluster.Restoring.Load() { // before an older replica can be recovered
@@ -96,10 +122,8 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 			return err
 		}
 	}
-	if !ns.cluster.Nodes.IsDown(n.ID) { // its guests may continue to run
-		if err := ns.forgetPoints(ctx, n.ID, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() }); err != nil {
-			return fmt.Errorf("remove node %s: %w", n.Name, err)
-		}
+	if err := ns.settlePoints(ctx, n.ID, how); err != nil {
+		return fmt.Errorf("remove node %s: %w", n.Name, err)
 	}
 	ctx = context.WithoutCancel(ctx) // the removal closes the connection of a node that requested it
 	if err := ns.deleteNodeRecords(ctx, n.ID); err != nil {
@@ -110,10 +134,37 @@ func (ns *Manager) Evict(ctx context.Context, n cluster.Node, force, away bool) 
 	return nil
 }
 
+// settlePoints decides what becomes of the replicated recovery points of a node that is about to be removed.
+func (ns *Manager) settlePoints(ctx context.Context, node types.NodeID, how removal) error {
+	down := ns.cluster.Nodes.IsDown(node)
+	if how.force && !down { // it asks for their kill
+		if err := ns.forgetPoints(ctx, node, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() }); err != nil {
+			return err
+		}
+	}
+	return ns.migration.RecordRemoval(ctx, node, !down || !how.hostIsOff)
+}
+
+// checkWriters returns ErrConflict if a removal would release a volume that a guest may still be the only writer of.
+func (ns *Manager) checkWriters(n cluster.Node, how removal) error {
+	writers := ns.cluster.Index.OnNode(n.ID, func(e *cluster.Entry) bool {
+		return (cluster.IsLostWithNode(e) || cluster.IsActive(e)) && slices.ContainsFunc(e.Sandbox.Volumes, func(m types.VolumeMount) bool { return !m.Shared && !m.ReadOnly })
+	})
+	if len(writers) == 0 || how.hostIsOff {
+		return nil
+	}
+	return errdefs.Conflictf("sandbox %s may still write to a volume on node %s: power off its host, and run `cloister node rm %[2]s`", writers[0], n.Name)
+}
+
+// hasOnlyPoint reports whether the node of a recoverable sandbox has the only copy of its recovery point.
+func (ns *Manager) hasOnlyPoint(e *cluster.Entry) bool {
+	return e.Sandbox.AwaitsRecovery() && !ns.cluster.Points.Protects(&e.Sandbox)
+}
+
 // CheckEmpty returns ErrConflict if the removal of a node would lose volumes or VMs, or would kill sandboxes. Those of a node that is away
 // do not count.
 func (ns *Manager) CheckEmpty(id types.NodeID, name string, away bool) error {
-	here := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() })
+	here := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() || ns.hasOnlyPoint(e) })
 	if len(here) > 0 && !away {
 		return errdefs.Conflictf("node %s has %d sandboxes; move them with `cloister node drain %s`, or kill them with --force", name, len(here), name)
 	}
@@ -141,7 +192,7 @@ func (ns *Manager) LeaveNode(ctx context.Context, id types.NodeID, force bool) e
 	if away && !force {
 		only := ns.cluster.Index.OnNode(id, func(e *cluster.Entry) bool {
 			_, kept := ns.cluster.Records.Replica(e.Sandbox.ID)
-			return cluster.IsLostWithNode(e) || !e.Sandbox.State.Ended() && !kept
+			return cluster.IsLostWithNode(e) || !e.Sandbox.State.Ended() && !kept || ns.hasOnlyPoint(e)
 		})
 		if len(only) > 0 {
 			return errdefs.Conflictf("node %s has %d sandboxes that no other node has; start the node and move them with `cloister node drain %s`, or kill them with --force",

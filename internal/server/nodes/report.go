@@ -93,6 +93,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
 		n.FiltersBuildEnv = n.FiltersBuildEnv || slices.Contains(e.GetCapabilities(), types.CapabilityBuildEnv)
 		n.Recovers = n.Recovers || slices.Contains(e.GetCapabilities(), types.CapabilityRecovery)
+		n.StoresCauses = n.StoresCauses || slices.Contains(e.GetCapabilities(), types.CapabilityCauses)
 		n.RunsStartup = n.RunsStartup || slices.Contains(e.GetCapabilities(), types.CapabilityStartup)
 		n.MountsSubPaths = n.MountsSubPaths || slices.Contains(e.GetCapabilities(), types.CapabilitySubPaths)
 		n.Emulates = n.Emulates || e.GetName() == vms.EngineName && slices.Contains(e.GetCapabilities(), "tcg")
@@ -322,7 +323,7 @@ func (ns *Manager) markMissing(node types.NodeID, epoch int64, named map[types.S
 			if e.Sandbox.NodeID != node || isOver(e) || ns.reportMayPredate(e, epoch, now) {
 				return false
 			}
-			e.StateBeforeLoss, e.Sandbox.RecoveryPoint = "", types.RecoveryPoint{}
+			e.StateBeforeLoss, e.Sandbox.Cause, e.Sandbox.Interrupted, e.Sandbox.RecoveryPoint = "", types.CauseHostFailure, false, types.RecoveryPoint{}
 			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateLost, cluster.LostReason, now.UTC()
 			if ns.cluster.Limits.Standalone { // it ended or moved while this control plane was not watching
 				e.Sandbox = cluster.AsDeleted(&e.Sandbox)
@@ -354,6 +355,9 @@ func changeEvent(change *nodev1.Change, box types.Sandbox, now time.Time) cluste
 		Time: wire.TimeFromWire(change.GetTime()), Type: change.GetType(), NodeID: box.NodeID, SandboxID: box.ID, Project: box.Project,
 		Sequence: change.GetSequence(), Message: cmp.Or(change.GetMessage(), box.Reason),
 		Fields: map[string]string{"state": string(box.State), "template": box.TemplateName, "template_id": string(box.TemplateID)}, Metadata: box.Metadata,
+	}
+	if box.Cause != "" {
+		e.Fields["cause"] = string(box.Cause)
 	}
 	if box.Resumes > 0 {
 		e.Fields["resumes"] = strconv.FormatInt(box.Resumes, 10)

@@ -75,8 +75,7 @@ func (ns *Manager) markLost(ctx context.Context, t cluster.Transition) {
 			if e.Sandbox.NodeID != t.Node || !cluster.IsActive(e) {
 				return false
 			}
-			e.StateBeforeLoss = e.Sandbox.State
-			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt = types.StateLost, reason, now
+			e.MarkLostWithNode(reason, now)
 			events = append(events, cluster.Event{Time: now, Type: "lost", NodeID: t.Node, SandboxID: id, Message: reason})
 			return true
 		})
@@ -94,7 +93,7 @@ func (ns *Manager) markFound(ctx context.Context, node types.NodeID) {
 			if e.Sandbox.NodeID != node || !cluster.IsLostWithNode(e) {
 				return false
 			}
-			e.Sandbox.State, e.Sandbox.Reason, e.Sandbox.EndedAt, e.StateBeforeLoss = e.StateBeforeLoss, "", time.Time{}, ""
+			e.MarkFound()
 			events = append(events, cluster.Event{Time: now, Type: "found", NodeID: node, SandboxID: id, Message: "its node is responding again"})
 			return true
 		})
@@ -155,6 +154,7 @@ func (ns *Manager) Inherit(ctx context.Context, entries []cluster.Entry) {
 		if silent, _ := ns.cluster.Nodes.IsSilent(box.NodeID); !silent || !ns.cluster.IsHome(box.NodeID, box.ID) || ns.cluster.Records.KillPending(box.ID) {
 			continue
 		}
+		box.ConvertLegacy()
 		e.Sequence, e.Epoch = 0, 0 // any report replaces it
 		ns.cluster.Index.Apply(&e, now)
 		nodes[box.NodeID] = true

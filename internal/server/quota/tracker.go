@@ -188,6 +188,9 @@ func (b *Tracker) Observe(box *types.Sandbox) {
 	defer b.mu.Unlock()
 	was, had := b.sandboxes[box.ID]
 	next := sandboxUsage{project: box.Project, user: b.userOf(box), size: box.Resources, saved: box.PausedBytes, known: levelOf(box.State, was.known), reservations: was.reservations, wanted: was.wanted}
+	if box.Recoverable() {
+		next.known, next.saved = disk, box.RecoveryPoint.Bytes
+	}
 	if next.known == nothing {
 		if !had {
 			return

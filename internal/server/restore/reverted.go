@@ -14,7 +14,7 @@ import (
 // liveSandboxes returns the sandboxes that have not ended.
 func (m *Manager) liveSandboxes() (out []types.Sandbox) {
 	for _, e := range m.cfg.Cluster.Index.Entries() {
-		if !e.Sandbox.State.Ended() {
+		if !e.Sandbox.Gone() {
 			out = append(out, e.Sandbox)
 		}
 	}

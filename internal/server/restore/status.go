@@ -190,7 +190,7 @@ func (m *Manager) owners(ctx context.Context) ([]Difference, error) {
 	used := map[use]struct{}{}
 	first, _ := cluster.Bounds()
 	m.cfg.Cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
-		if !e.Sandbox.State.Ended() {
+		if !e.Sandbox.Gone() {
 			used[use{e.Sandbox.Project, e.Sandbox.Metadata[types.KeyNetwork]}] = struct{}{}
 		}
 		return true

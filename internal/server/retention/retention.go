@@ -75,7 +75,7 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 
 // SandboxDeleteAt returns when a sandbox is deleted unless it is resumed, or the zero time.
 func (m *Manager) SandboxDeleteAt(b *types.Sandbox) time.Time {
-	if b.State != types.StatePaused || b.Interrupted || b.AwaitsMemory() || b.Metadata[types.KeyWorkshop] != "" {
+	if b.State != types.StatePaused || b.Interrupted || b.Metadata[types.KeyWorkshop] != "" {
 		return time.Time{}
 	}
 	paused := m.cfg.Cluster.PausedAt(b)

@@ -24,6 +24,8 @@ type ConnectRequest struct {
 	Cold bool
 	// AutoPause, if set, changes whether the timeout pauses the sandbox.
 	AutoPause *bool
+	// AllowDamaged resumes even from a checkpoint that is known to be damaged.
+	AllowDamaged bool
 	// interrupted resumes only an interrupted sandbox, with the time that it had left.
 	interrupted bool
 }
@@ -45,12 +47,13 @@ func (c *Manager) Connect(ctx context.Context, id types.SandboxID, req ConnectRe
 
 // ConnectWithOwnTimeout is like Connect, but uses the sandbox's own timeout, as auto-resume does.
 // Errors: those of Connect.
-func (c *Manager) ConnectWithOwnTimeout(ctx context.Context, id types.SandboxID, cold bool) (types.Sandbox, error) {
+func (c *Manager) ConnectWithOwnTimeout(ctx context.Context, id types.SandboxID, req ConnectRequest) (types.Sandbox, error) {
 	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	box, _, err := c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), Cold: cold})
+	req.Timeout = ownTimeout(&h.Sandbox)
+	box, _, err := c.resume(ctx, h, req)
 	return box, err
 }
 
@@ -98,6 +101,9 @@ const maxResumeMoves = 8
 func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
+	if err := c.checkDamage(&h.Sandbox); err != nil && !req.AllowDamaged {
+		return types.Sandbox{}, false, err
+	}
 	c.leaveFullDisk(ctx, &h.Sandbox)
 	c.awaitEvacuation(ctx, &h.Sandbox)
 	if err := c.joinVolumes(ctx, &h.Sandbox); err != nil {
@@ -110,6 +116,14 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 			return box, resumed, err
 		}
 	}
+}
+
+// checkDamage rejects a damaged sandbox before its resume withdraws the replica that can repair it.
+func (c *Manager) checkDamage(box *types.Sandbox) error {
+	if _, replicated := c.cluster.Records.Replica(box.ID); replicated && box.Damaged {
+		return errdefs.Unavailablef("the checkpoint of sandbox %s is damaged, and is being replaced by its replica; retry in a few seconds", box.ID)
+	}
+	return box.CheckDamage()
 }
 
 // resumeInPlace resumes a sandbox on the node that has it now, and updates h.
@@ -179,7 +193,7 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.Resume(ctx, &agentv1.ResumeRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
-			Permitted: permitted, Interrupted: req.interrupted, Reservation: room.ID(),
+			Permitted: permitted, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: room.ID(),
 		})
 		return err
 	})
@@ -189,6 +203,9 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 		return types.Sandbox{}, false, cluster.NotFound(id)
 	}
 	if err != nil {
+		if req.interrupted { // only its reason shows the error, and the node does not report that
+			_, _ = c.cluster.Refresh(ctx, h)
+		}
 		return types.Sandbox{}, false, fmt.Errorf("connect to sandbox %s: %w", id, err)
 	}
 	box, err := c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())

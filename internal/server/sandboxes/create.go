@@ -59,6 +59,8 @@ type CreateRequest struct {
 	Reserve string `json:"-"`
 	// Seat is the value of types.KeySeat, which is ignored in Metadata.
 	Seat string `json:"-"`
+	// CheckpointEvery is the interval between recovery points if neither the metadata, the template nor the project has one.
+	CheckpointEvery string `json:"-"`
 	// Puller is the caller, for a template that is an image name.
 	Puller imagecache.Caller `json:"-"`
 }
@@ -126,7 +128,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
 		return createSpec{}, err
 	}
-	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery))
+	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, req.CheckpointEvery))
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
 	if err != nil {

@@ -226,7 +226,7 @@ func (c *Manager) runExpiry(ctx context.Context, d Decision, command func(contex
 	}
 	h := cluster.Handle{Sandbox: box, Agent: agent, Locked: true}
 	if !d.Forced {
-		defer c.holdRequests(h, d.Reason)()
+		defer c.cluster.MarkPausing(h, types.CauseTimeout, d.Reason)()
 		if err := c.quiesce(ctx, box); err != nil {
 			return err
 		}
@@ -244,21 +244,6 @@ func (c *Manager) runExpiry(ctx context.Context, d Decision, command func(contex
 		err = errors.Join(err, lookErr)
 	}
 	return err
-}
-
-// holdRequests makes proxies hold back a sandbox's requests until done is called or the node reports a newer state.
-func (c *Manager) holdRequests(h cluster.Handle, reason string) (done func()) {
-	turn := func(from, to types.SandboxState, why string) {
-		c.cluster.Index.Change(h.Sandbox.ID, time.Now(), func(e *cluster.Entry) bool {
-			if e.Sandbox.State != from || e.Sandbox.Generation != h.Sandbox.Generation {
-				return false
-			}
-			e.Sandbox.State, e.Sandbox.Reason = to, why
-			return true
-		})
-	}
-	turn(types.StateRunning, types.StatePausing, reason)
-	return func() { turn(types.StatePausing, types.StateRunning, "") }
 }
 
 // quiesce waits until every proxy holds back new requests for a sandbox and has reported since, and checks that it is idle. Joined proxies

@@ -23,7 +23,7 @@ const (
 	evacuationWait = 20 * time.Second
 )
 
-// interruptedSet has the sandboxes that the shutdown or the failure of a host has paused.
+// interruptedSet has the sandboxes that are meant to run again. It omits those that await memory, because their node asks for them.
 type interruptedSet struct {
 	// changed has capacity 1.
 	changed chan struct{}
@@ -35,7 +35,9 @@ type interruptedSet struct {
 }
 
 type resumeAttempts struct {
-	node     types.NodeID
+	node types.NodeID
+	// settled means that the sandbox is in no transient state.
+	settled  bool
 	inFlight bool
 	failures int
 	retryAt  time.Time
@@ -50,13 +52,15 @@ func watchInterrupted(index *cluster.Index) *interruptedSet {
 func (s *interruptedSet) observe(box *types.Sandbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch known := s.waiting[box.ID]; {
-	case !box.Interrupted || box.State.Ended():
+	if !box.Interrupted || box.Damaged || box.Cause == types.CauseLowMemory {
 		delete(s.waiting, box.ID)
-	case known == nil || known.node != box.NodeID:
-		s.waiting[box.ID] = &resumeAttempts{node: box.NodeID}
-		s.notify()
+		return
 	}
+	if known := s.waiting[box.ID]; known == nil || known.node != box.NodeID {
+		s.waiting[box.ID] = &resumeAttempts{node: box.NodeID}
+	}
+	s.waiting[box.ID].settled = box.State == types.StatePaused || box.AwaitsRecovery()
+	s.notify()
 }
 
 func (s *interruptedSet) notify() {
@@ -77,13 +81,13 @@ func (s *interruptedSet) nodes() map[types.NodeID]bool {
 	return out
 }
 
-// take marks the sandboxes that are due on the usable nodes as in flight, and returns them.
-func (s *interruptedSet) take(usable map[types.NodeID]bool, now time.Time) map[types.SandboxID]*resumeAttempts {
+// take marks the sandboxes that are due on the usable nodes as in flight, and returns them. It leaves a sandbox to the operation that holds it.
+func (s *interruptedSet) take(usable map[types.NodeID]bool, held func(types.SandboxID) bool, now time.Time) map[types.SandboxID]*resumeAttempts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	due := map[types.SandboxID]*resumeAttempts{}
 	for id, a := range s.waiting {
-		if usable[a.node] && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < maxResumesPerNode {
+		if usable[a.node] && a.settled && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < maxResumesPerNode && !held(id) {
 			s.active[a.node]++
 			a.inFlight, due[id] = true, a
 		}
@@ -125,19 +129,24 @@ func (c *Manager) resumeInterrupted(ctx context.Context) {
 		for node := range usable { // after a restore, the records may not show a later recovery
 			usable[node] = !c.cluster.Restoring.Load() && c.cluster.Nodes.IsReporting(node) && !c.cluster.Nodes.IsEvacuating(node)
 		}
-		for id, a := range c.interrupted.take(usable, time.Now()) {
+		for id, a := range c.interrupted.take(usable, c.cluster.Locks.Held, time.Now()) {
 			resumes.Go(func() {
-				err := c.resumeOne(ctx, id)
+				err := c.Continue(ctx, id)
 				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)
 			})
 		}
 	}
 }
 
-// resumeOne resumes an interrupted sandbox. If its node is full, it moves the sandbox for the next attempt.
-func (c *Manager) resumeOne(ctx context.Context, id types.SandboxID) error {
+// Continue runs a sandbox again if it is interrupted. If its node is full, it moves the sandbox for the next attempt.
+func (c *Manager) Continue(ctx context.Context, id types.SandboxID) error {
+	if box, _ := c.cluster.Index.Get(id); box.Interrupted && box.AwaitsRecovery() {
+		if _, err := c.returnToPoint(ctx, id, false); err != nil {
+			return err
+		}
+	}
 	h, err := c.cluster.Resolve(ctx, id)
-	if err != nil {
+	if err != nil || !h.Sandbox.Interrupted {
 		return err
 	}
 	_, _, err = c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: true})

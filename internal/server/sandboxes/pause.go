@@ -27,7 +27,7 @@ func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.Chec
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	req := &agentv1.PauseRequest{Id: string(id), Kind: keep}
+	req := &agentv1.PauseRequest{Id: string(id), Kind: keep, Cause: string(types.CauseRequest)}
 	if box := &h.Sandbox; box.State != types.StatePaused { // otherwise it gets the usual conflict
 		if req.Kind, err = c.saveKind(box.Project, box.Engine, kind, filesOnlySave); err != nil {
 			return types.Sandbox{}, fmt.Errorf("pause sandbox %s: %w", id, err)
@@ -40,15 +40,15 @@ func (c *Manager) Pause(ctx context.Context, id types.SandboxID, kind types.Chec
 }
 
 // PauseFor pauses a sandbox that its user has not asked to pause, and saves as much as its engine can. If that is only the files, the
-// sandbox's reason has the cause. Errors: those of Pause.
-func (c *Manager) PauseFor(ctx context.Context, id types.SandboxID, cause string) (types.Sandbox, error) {
+// sandbox gets the reason. Errors: those of Pause.
+func (c *Manager) PauseFor(ctx context.Context, id types.SandboxID, cause types.Cause, reason string) (types.Sandbox, error) {
 	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	req := &agentv1.PauseRequest{Id: string(id), Kind: wire.SavedKindToWire(h.Sandbox.Engine.BestCheckpoint())}
+	req := &agentv1.PauseRequest{Id: string(id), Kind: wire.SavedKindToWire(h.Sandbox.Engine.BestCheckpoint()), Cause: string(cause)}
 	if !h.Sandbox.Engine.SavesMemory() {
-		req.Reason = cause
+		req.Reason = reason
 	}
 	return c.pause(ctx, h, req)
 }
@@ -57,7 +57,7 @@ func (c *Manager) pause(ctx context.Context, h cluster.Handle, req *agentv1.Paus
 	id := h.Sandbox.ID
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	defer c.cluster.MarkTransient(h, types.StateRunning, types.StatePausing)()
+	defer c.cluster.MarkPausing(h, types.Cause(req.GetCause()), "")()
 	running := h.Sandbox.State != types.StatePaused
 	var resp *agentv1.PauseResponse
 	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {

@@ -35,17 +35,26 @@ func withInterval(metadata map[string]string, fallback string) map[string]string
 	return out
 }
 
-// Recover returns a lost or failed sandbox to its recovery point, with the same ID, and resumes it. A timeout of 0 means the sandbox's own. If
-// only the resume fails, the sandbox stays paused at that point.
+// RecoverRequest has the options of Recover.
+type RecoverRequest struct {
+	// Timeout is 0 for the sandbox's own.
+	Timeout time.Duration
+	// HostIsOff is an operator's statement about the host of a removed node. The caller checks the permission.
+	HostIsOff bool
+}
+
+// Recover returns a lost or failed sandbox to its recovery point, with the same ID, and resumes it. If only the resume fails, the
+// sandbox stays paused at that point.
 // Errors: ErrNotFound; ErrConflict if it has not ended, has no point, or its volumes or address are taken; ErrUnavailable while its guest may
 // still run; those of Connect.
-func (c *Manager) Recover(ctx context.Context, id types.SandboxID, timeout time.Duration) (types.Sandbox, error) {
+func (c *Manager) Recover(ctx context.Context, id types.SandboxID, req RecoverRequest) (types.Sandbox, error) {
+	timeout := req.Timeout
 	if timeout != 0 && timeout != wire.Never {
 		if err := c.cluster.Limits.CheckTimeout(timeout, time.Second); err != nil {
 			return types.Sandbox{}, err
 		}
 	}
-	paused, err := c.returnToPoint(ctx, id)
+	paused, err := c.returnToPoint(ctx, id, req.HostIsOff)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
@@ -59,13 +68,14 @@ func (c *Manager) Recover(ctx context.Context, id types.SandboxID, timeout time.
 	return paused, nil
 }
 
-// returnToPoint has a sandbox's node make it paused at its recovery point.
-func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID) (box types.Sandbox, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
-	defer cancel()
-	if _, err := c.Get(ctx, id); err != nil { // before the lock, which another project must not take
+// returnToPoint makes a recoverable sandbox paused at its recovery point. It is the only way back for a sandbox that has ended: it requires
+// proof that the old guest is dead, and reserves the volumes, the address and the quota that the sandbox has released.
+func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID, hostIsOff bool) (box types.Sandbox, err error) {
+	if box, err = c.Get(ctx, id); err != nil { // before the lock, which another project must not take
 		return box, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, box.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	defer cancel()
 	release, err := c.cluster.Locks.Acquire(ctx, id)
 	if err != nil {
 		return box, err
@@ -74,7 +84,7 @@ func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID) (box ty
 	if box, err = c.Get(ctx, id); err != nil {
 		return box, err
 	}
-	if err := cmp.Or(cluster.CheckSandbox(id), c.checkRecoverable(&box), c.checkAddress(ctx, &box)); err != nil {
+	if err := cmp.Or(cluster.CheckSandbox(id), c.checkRecoverable(&box, hostIsOff), c.checkAddress(ctx, &box)); err != nil {
 		return box, err
 	}
 	vols, err := c.reserveAgain(ctx, &box)
@@ -96,7 +106,8 @@ func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID) (box ty
 }
 
 // checkRecoverable explains why a sandbox cannot return to a recovery point now, or returns nil.
-func (c *Manager) checkRecoverable(box *types.Sandbox) error {
+func (c *Manager) checkRecoverable(box *types.Sandbox, hostIsOff bool) error {
+	_, promoted := c.cluster.Records.Replica(box.ID)
 	node, replicated := c.cluster.Nodes.NameOf(box.NodeID), c.cluster.Points.Has(box.ID)
 	switch down := c.cluster.Nodes.IsDown(box.NodeID) && c.cluster.Nodes.Has(box.NodeID); {
 	case c.cluster.Limits.Standalone:
@@ -107,12 +118,22 @@ func (c *Manager) checkRecoverable(box *types.Sandbox) error {
 		return errdefs.Unavailablef("sandbox %s may still run on node %s, which is down: wait for the node, or power off its host and run `cloister node rm %[2]s`", box.ID, node)
 	case down:
 		return errdefs.Unavailablef("sandbox %s may still run on node %s, which is down, and no other node has a recovery point: wait for the node", box.ID, node)
-	case replicated && (!box.Recoverable() || !c.cluster.Nodes.Has(box.NodeID)):
+	case promoted, replicated && (!box.Recoverable() || !c.cluster.Nodes.Has(box.NodeID)):
 		return errdefs.Unavailablef("the recovery point of sandbox %s is waiting for a node that can restore it; retry later", box.ID)
 	case !box.Recoverable():
 		return errdefs.Conflictf("sandbox %s has no recovery point: it was never paused, and no periodic checkpoint was saved", box.ID)
+	case box.Cause == types.CauseNodeDown:
+		return errdefs.Unavailablef("sandbox %s may still run on node %s, which is reconnecting; retry later", box.ID, node)
+	case box.Cause == types.CauseNodeRemoved && !hostIsOff:
+		return errdefs.Conflictf("sandbox %s may still run on the host of a removed node: once that is powered off, an operator can run "+
+			"`cloister sandbox recover --host-is-off %[1]s`", box.ID)
 	}
 	return nil
+}
+
+// MayReturn reports whether a sandbox that has ended can run again, with its node or from a recovery point.
+func (c *Manager) MayReturn(box *types.Sandbox) bool {
+	return box.Recoverable() || box.Cause == types.CauseNodeDown || c.cluster.Points.Has(box.ID)
 }
 
 // checkAddress rejects the recovery of a sandbox whose network was removed, or has given its address to another member.
@@ -131,19 +152,20 @@ func (c *Manager) checkAddress(ctx context.Context, box *types.Sandbox) error {
 	return nil
 }
 
-// reserveAgain reserves the volumes that a sandbox released when it ended, and attaches them to its node.
+// reserveAgain reserves the volumes that a sandbox released when it ended, and attaches them to its node. If they have moved, so does box.
 func (c *Manager) reserveAgain(ctx context.Context, box *types.Sandbox) (*volumes.Reservation, error) {
 	var wanted []volumes.MountRequest
 	for _, m := range box.Volumes {
 		wanted = append(wanted, volumes.MountRequest{Volume: string(m.Volume), Path: m.Path, ReadOnly: m.ReadOnly, SubPath: m.SubPath})
 	}
 	vols, err := c.volumes.Reserve(types.InProject(ctx, box.Project), wanted)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case vols.Node != "" && vols.Node != box.NodeID:
-		err = errdefs.Conflictf("its volumes have moved to node %s: move them back to node %s", c.cluster.Nodes.NameOf(vols.Node), c.cluster.Nodes.NameOf(box.NodeID))
-	case vols.NeedsAttach():
+	}
+	if vols.Node != "" && vols.Node != box.NodeID {
+		*box, err = c.MoveRecoverable(ctx, *box, vols.Node)
+	}
+	if err == nil && vols.NeedsAttach() {
 		err = vols.Attach(ctx, box.NodeID)
 	}
 	if err != nil {

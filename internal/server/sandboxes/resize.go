@@ -25,6 +25,23 @@ func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Res
 	if size == (types.Resources{}) {
 		return types.Sandbox{}, errdefs.Invalidf("no resources were specified: set the CPUs, the memory or the disk")
 	}
+	return c.reboot(ctx, h, size, "resize")
+}
+
+// Restart reboots a running or paused sandbox from its files. It keeps its state and timeout. Errors: those of Resize.
+func (c *Manager) Restart(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil || h.Sandbox.State == types.StatePaused && h.Sandbox.PausedKind == types.CheckpointFiles { // its next resume is a restart
+		return h.Sandbox, err
+	}
+	return c.reboot(ctx, h, types.Resources{}, "restart")
+}
+
+func (c *Manager) reboot(ctx context.Context, h cluster.Handle, size types.Resources, verb string) (types.Sandbox, error) {
+	id := h.Sandbox.ID
+	if err := c.checkDamage(&h.Sandbox); err != nil {
+		return types.Sandbox{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, resizeSteps*h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
@@ -47,10 +64,10 @@ func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Res
 			return err
 		})
 		if errors.Is(err, errdefs.ErrUnsupported) {
-			err = fmt.Errorf("%w; a resize needs a node of version 0.4 or later", err)
+			err = fmt.Errorf("%w; a %s needs a node of version 0.4 or later", err, verb)
 		}
 		if err != nil {
-			return types.Sandbox{}, fmt.Errorf("resize sandbox %s: %w", id, err)
+			return types.Sandbox{}, fmt.Errorf("%s sandbox %s: %w", verb, id, err)
 		}
 		c.cluster.Nodes.UpdateLoad(h.Sandbox.NodeID, resp.GetLoad())
 		return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())

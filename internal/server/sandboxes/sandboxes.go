@@ -38,6 +38,8 @@ type Manager struct {
 
 	// MoveForResume moves a paused sandbox to a node that can run it. migration.New sets it.
 	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID) error
+	// MoveRecoverable moves a recoverable sandbox, whose lock the caller holds. migration.New sets it.
+	MoveRecoverable func(ctx context.Context, box types.Sandbox, to types.NodeID) (types.Sandbox, error)
 	// Requirements returns what a sandbox needs from another node. migration.New sets it.
 	Requirements func(ctx context.Context, box *types.Sandbox, resuming bool) (scheduler.Request, error)
 

@@ -11,7 +11,7 @@ import (
 
 // Pauser pauses sandboxes.
 type Pauser interface {
-	PauseFor(ctx context.Context, id types.SandboxID, cause string) (types.Sandbox, error)
+	PauseFor(ctx context.Context, id types.SandboxID, cause types.Cause, reason string) (types.Sandbox, error)
 }
 
 // SetPauser sets what pauses the sandboxes that write past a disk quota. Call it before Run.
@@ -30,7 +30,7 @@ func (s *Manager) pauseWriters(ctx context.Context, v *types.Volume) {
 		if u.ReadOnly || u.Paused {
 			continue
 		}
-		if _, err := s.pauser.PauseFor(types.InProject(ctx, v.Project), u.Sandbox, "its project is over its disk quota"); err != nil {
+		if _, err := s.pauser.PauseFor(types.InProject(ctx, v.Project), u.Sandbox, types.CauseQuota, "its project is over its disk quota"); err != nil {
 			s.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox not paused at the disk quota", slog.String("sandbox_id", string(u.Sandbox)), cluster.ErrAttr(err))
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -56,6 +57,9 @@ func unless(err error, kinds ...error) error {
 	return err
 }
 
+// seatInterval is the default interval between the recovery points of a seat.
+const seatInterval = "5m"
+
 // sandboxBackend implements backend with sandboxes.
 type sandboxBackend struct{ *sandboxes.Manager }
 
@@ -65,7 +69,8 @@ func (b sandboxBackend) create(ctx context.Context, w *types.Workshop, p *types.
 		about["participant"] = name
 	}
 	seat := hash(w.ID + p.Token)[:20] // unlike the seat's number, it is not assigned again after a restore
-	left, err := b.List(ctx, sandboxes.ListQuery{Metadata: map[string]string{types.KeySeat: seat}, States: []types.SandboxState{types.StateRunning, types.StatePaused}})
+	left, err := b.List(ctx, sandboxes.ListQuery{Metadata: map[string]string{types.KeySeat: seat}})
+	left.Sandboxes = slices.DeleteFunc(left.Sandboxes, func(box types.Sandbox) bool { return box.Gone() || box.State == types.StateStopping })
 	if err == nil && len(left.Sandboxes) > 0 { // the server created it, but a crash or a restore has lost the record
 		p.Machine = string(left.Sandboxes[0].ID)
 		_, err := b.start(ctx, w, p)
@@ -73,6 +78,7 @@ func (b sandboxBackend) create(ctx context.Context, w *types.Workshop, p *types.
 	}
 	box, err := b.Create(ctx, sandboxes.CreateRequest{
 		Template: w.Template, Metadata: about, Seat: seat, Timeout: wire.Never, Secure: true, AllowInternet: true, Egress: w.Egress, Reserve: w.ID,
+		CheckpointEvery: seatInterval,
 	})
 	p.Machine = string(box.ID)
 	return err
@@ -83,25 +89,33 @@ func (b sandboxBackend) start(ctx context.Context, _ *types.Workshop, p *types.P
 		return false, nil
 	}
 	box, err := b.Get(ctx, types.SandboxID(p.Machine))
-	if errors.Is(err, errdefs.ErrNotFound) || err == nil && box.State == types.StateFailed {
+	switch {
+	case errors.Is(err, errdefs.ErrNotFound), err == nil && box.State.Ended() && !b.MayReturn(&box):
 		return false, nil
+	case err != nil || box.State == types.StateRunning:
+	case box.State.Ended():
+		_, err = b.Recover(ctx, box.ID, sandboxes.RecoverRequest{Timeout: wire.Never})
+	default:
+		_, _, err = b.Connect(ctx, box.ID, sandboxes.ConnectRequest{Timeout: wire.Never})
 	}
-	if err != nil || box.State == types.StateRunning {
-		return true, err
-	}
-	_, _, err = b.Connect(ctx, box.ID, sandboxes.ConnectRequest{Timeout: wire.Never})
 	return true, err
 }
 
 func (sandboxBackend) ready(context.Context, *types.Participant) (bool, error) { return true, nil }
 
 func (b sandboxBackend) restart(ctx context.Context, p *types.Participant) error {
-	_, err := b.Pause(ctx, types.SandboxID(p.Machine), types.CheckpointFiles)
+	if _, err := b.start(ctx, nil, p); err != nil && b.state(ctx, p) != string(types.StatePaused) {
+		return err
+	}
+	_, err := b.Restart(ctx, types.SandboxID(p.Machine))
+	if errors.Is(err, errdefs.ErrUnsupported) { // its node is older than 0.4
+		_, err = b.Pause(ctx, types.SandboxID(p.Machine), types.CheckpointFiles)
+	}
 	return err
 }
 
 func (b sandboxBackend) stop(ctx context.Context, p *types.Participant) error {
-	_, err := b.PauseFor(ctx, types.SandboxID(p.Machine), "its workshop has stopped it")
+	_, err := b.PauseFor(ctx, types.SandboxID(p.Machine), types.CauseWorkshop, "its workshop has stopped it")
 	return unless(err, errdefs.ErrNotFound, errdefs.ErrConflict)
 }
 

@@ -272,7 +272,7 @@ func (ws *Manager) sweep(ctx context.Context, w *types.Workshop) error {
 		return err
 	}
 	for _, box := range left.Sandboxes {
-		if box.Metadata[types.KeySeat] != "" && (!box.State.Ended() || box.State == types.StateLost) { // a lost one may return with its node
+		if box.Metadata[types.KeySeat] != "" && (!box.Gone() || box.State == types.StateLost) { // a lost one may return with its node
 			err = errors.Join(err, unless(ws.cfg.Control.Kill(types.InProject(ctx, w.Project), box.ID), errdefs.ErrNotFound))
 		}
 	}

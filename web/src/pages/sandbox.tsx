@@ -8,11 +8,11 @@ import { sandbox as query } from '../api/queries'
 import { Load } from '../parts/load'
 import { Empty, Skeleton } from '../parts/message'
 import { Page } from '../parts/page'
-import { State } from '../parts/state'
 import { Tabs } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { extend, kill, pause, recover, resume } from './sandbox/actions'
+import { SandboxState } from './sandbox/cause'
 import { Summary } from './sandbox/summary'
 
 const parts = {
@@ -44,7 +44,7 @@ export function SandboxPage() {
     <Page
       title={id}
       from={<Link to="/sandboxes">{t.sandboxes.title}</Link>}
-      beside={found.data && !gone && <State is={found.data.state} />}
+      beside={found.data && !gone && <SandboxState of={found.data} />}
       actions={found.data && !gone && can.use && <Actions sandbox={found.data} />}
     >
       <Tabs name={id} chosen={tab} of={tabs.map(value => ({ value, name: t.sandboxes.tabs[value] }))} />

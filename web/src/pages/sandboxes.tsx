@@ -14,12 +14,12 @@ import { cores, size } from '../parts/format'
 import { NoMatch } from '../parts/listing'
 import { Empty, Failed } from '../parts/message'
 import { Labels, Page } from '../parts/page'
-import { State } from '../parts/state'
 import { type Column, Table } from '../parts/table'
 import { Choices } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { kill, killAll, pause, pauseAll, resume, resumeAll } from './sandbox/actions'
+import { SandboxState } from './sandbox/cause'
 import { Engine } from './sandbox/engine'
 
 const NewSandbox = lazy(() => import('./sandbox/new'))
@@ -149,7 +149,7 @@ function useColumns(): Column<Sandbox>[] {
   const every = useProject() === everyProject
   return [
     { name: t.sandboxes.id, width: '190px', cell: row => row.metadata?.['cloister.dev/name'] ?? <code>{row.id}</code> },
-    { name: t.sandboxes.state, width: '104px', phone: 'side', cell: row => <State is={row.state} /> },
+    { name: t.sandboxes.state, width: '104px', phone: 'side', cell: row => <SandboxState of={row} /> },
     {
       name: t.sandboxes.template,
       width: '14%',

@@ -755,6 +755,7 @@ RecordBackup:
 RecoverSandbox:
   _: Options for recovering a sandbox.
   timeout_seconds: "Timeout from now; -1 for none. Default: its original timeout."
+  host_is_off: States that the host of a sandbox with the cause node_removed is powered off. It needs the permission to remove nodes.
 
 RecoverVM:
   _: Options for recovering an orphaned VM.
@@ -799,6 +800,7 @@ ResumeSandbox:
   _: Options for resuming a sandbox.
   timeout_seconds: "-1 for no timeout. Default: the timeout that it was created with, but at least 300; for an idle timeout, the last one that was set."
   cold: Boot from the files and discard the saved memory. The status is 501 for a VM sandbox that was paused with its memory.
+  allow_damaged: Resume from a checkpoint that is known to be damaged. The sandbox may then have corrupt files or memory.
 
 RollbackSandbox:
   _: The target of a rollback.
@@ -820,6 +822,12 @@ Room:
   _: How many more default sandboxes the nodes would admit, regardless of quotas.
   resources: The size of one.
   limited_by: The setting that limits the node with the most room. Absent if no node accepts sandboxes.
+
+SandboxLoss:
+  _: The latest loss of a sandbox's processes, because only its files could be saved.
+  at: The time of that pause.
+  cause: The cause of that pause.
+  message: Why its memory was not saved.
 
 Sandbox:
   _: A sandbox.
@@ -851,7 +859,11 @@ Sandbox:
   recovery_point_at: The time of the saved state to which it can return if its guest is lost. Absent while it is paused.
   recovered_at: When it last returned to a recovery point.
   recovered_from: The time of that recovery point. What it did between that time and the failure is lost.
-  interrupted: The shutdown or the failure of its host has paused it, and the server will resume it.
+  cause: "Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, node_down or node_removed. Later versions may add values."
+  frozen: It is running, but does not execute until its node has enough disk space or memory. Its timeout is suspended.
+  interrupted: The server will run it again without a request.
+  recoverable: It is lost or has failed, and has a recovery point.
+  damaged: Its checkpoint has failed a verification.
   access_token: Authenticates to the guest agent. Only in responses for a single sandbox.
   volumes: Volumes that are mounted for its lifetime.
   network_address: Its fixed address in its network. The metadata key cloister.dev/network selects the network.

@@ -6,6 +6,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 )
 
 func (h *sandboxHandler) recover(w http.ResponseWriter, r *http.Request) error {
@@ -21,7 +22,12 @@ func (h *sandboxHandler) recover(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	box, err := h.sandboxes.Recover(r.Context(), id, timeout)
+	if body.HostIsOff {
+		if err := httpio.CallerOf(r).Rights.Require("remove", "nodes"); err != nil {
+			return err
+		}
+	}
+	box, err := h.sandboxes.Recover(r.Context(), id, sandboxes.RecoverRequest{Timeout: timeout, HostIsOff: body.HostIsOff})
 	if err != nil {
 		return err
 	}

@@ -116,6 +116,11 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 			Params: []httpio.Param{sandboxParam}, Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/sandboxes/{id}/restart", Handle: h.restart, Permission: rbac.UseProject,
+			ID: "restartSandbox", Summary: "Reboot a sandbox from its files. It keeps its ID, state and timeout.",
+			Params: []httpio.Param{sandboxParam}, Responses: httpio.OK[client.Sandbox](), Errors: []int{404, 409, 501, 503},
+		},
+		{
 			Method: "PUT", Path: "/v1/sandboxes/{id}/resources", Handle: h.resize, Permission: rbac.UseProject,
 			ID: "resizeSandbox", Summary: "Reboot a sandbox from its files with other CPUs, memory or disk.",
 			Description: "Omitted fields are unchanged, and the disk can only grow. The sandbox keeps its ID, state and timeout.",

@@ -39,7 +39,7 @@ func (h *sandboxHandler) resume(w http.ResponseWriter, r *http.Request) error {
 	}
 	var box types.Sandbox
 	if body.TimeoutSeconds == 0 {
-		box, err = h.sandboxes.ConnectWithOwnTimeout(r.Context(), id, body.Cold)
+		box, err = h.sandboxes.ConnectWithOwnTimeout(r.Context(), id, sandboxes.ConnectRequest{Cold: body.Cold, AllowDamaged: body.AllowDamaged})
 	} else {
 		box, err = h.resumeFor(r.Context(), id, &body)
 	}
@@ -54,7 +54,7 @@ func (h *sandboxHandler) resumeFor(ctx context.Context, id types.SandboxID, body
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	box, _, err := h.sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: life, Cold: body.Cold})
+	box, _, err := h.sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: life, Cold: body.Cold, AllowDamaged: body.AllowDamaged})
 	return box, err
 }
 
@@ -101,6 +101,18 @@ func (h *sandboxHandler) rollback(w http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 	box, err := h.sandboxes.Rollback(r.Context(), id, body.Snapshot)
+	if err != nil {
+		return err
+	}
+	return h.write(w, r, http.StatusOK, box)
+}
+
+func (h *sandboxHandler) restart(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	box, err := h.sandboxes.Restart(r.Context(), id)
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func (h *userHandler) deletionReport(ctx context.Context, name string) (client.D
 	h.cluster.AwaitIndex(ctx)
 	first, _ := cluster.Bounds()
 	h.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
-		if !e.Sandbox.State.Ended() && e.Sandbox.Metadata[types.KeyUser] == u.Name && !types.PredatesUser(&e.Sandbox, u.CreatedAt) {
+		if !e.Sandbox.Gone() && e.Sandbox.Metadata[types.KeyUser] == u.Name && !types.PredatesUser(&e.Sandbox, u.CreatedAt) {
 			out.Sandboxes[e.Sandbox.Project.String()]++
 			out.Owners[e.Sandbox.Project.String()] = []string{}
 		}

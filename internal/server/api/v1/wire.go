@@ -65,6 +65,8 @@ func sandboxToWire(b types.Sandbox, deleteAt time.Time) client.Sandbox {
 		AllowInternet: b.HasInternet(), AutoPause: b.AutoPause, AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout,
 		PausedAt: b.PausedAt, PausedKind: string(b.PausedKind), PausedBytes: b.PausedBytes, NetworkAddress: b.Address, Engine: string(b.Engine), Isolation: b.Isolation(),
 		RecoveryPointAt: b.RecoveryPoint.At, RecoveredAt: b.RecoveredAt, RecoveredFrom: b.RecoveredFrom, Interrupted: b.Interrupted, DeleteAt: deleteAt,
+		Cause: string(b.Cause), Frozen: b.Frozen(), Recoverable: b.AwaitsRecovery(), Damaged: b.Damaged,
+		Loss: client.SandboxLoss{At: b.Loss.At, Cause: string(b.Loss.Cause), Message: b.Loss.Message},
 	}
 	if b.Egress != nil {
 		w.Egress = egressToWire(b.Egress)

@@ -7,6 +7,7 @@ import { Command, Copied } from '../../parts/copy'
 import { cores, known, shell, size } from '../../parts/format'
 import { Facts, Labels, Panel } from '../../parts/page'
 import { t } from '../../text'
+import { causeOf } from './cause'
 import { Engine, isolationOf } from './engine'
 import { Ports } from './ports'
 
@@ -22,7 +23,16 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
       <Panel title={text.details}>
         <Facts
           of={[
+            [text.cause, causeOf(sandbox)],
             [text.reason, sandbox.reason],
+            [
+              text.processesLost,
+              sandbox.loss && (
+                <>
+                  <RelativeTime at={sandbox.loss.at} />: {sandbox.loss.message}
+                </>
+              ),
+            ],
             [text.template, <TemplateLink key="template" of={sandbox} />],
             [
               text.node,
@@ -58,7 +68,7 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
             ],
             [
               text.expires,
-              sandbox.state !== 'paused' && (
+              sandbox.state !== 'paused' && !sandbox.frozen && (
                 <>
                   <RelativeTime
                     at={sandbox.end_at}

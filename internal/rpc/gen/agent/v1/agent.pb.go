@@ -2730,7 +2730,11 @@ type ReceiveRequest struct {
 	// Set if checkpoint_id is the recovery point of a sandbox whose guest is dead. It replaces the older settings in the replica.
 	Lost *Sandbox `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`
 	// See Load.admitted.
-	Reservation   uint64 `protobuf:"fixed64,11,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	Reservation uint64 `protobuf:"fixed64,11,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	// With lost: the sandbox arrives in that state, and only RecoverSandbox brings it back.
+	StayEnded bool `protobuf:"varint,12,opt,name=stay_ended,json=stayEnded,proto3" json:"stay_ended,omitempty"`
+	// The paused sandbox as the server last knew it, which may be newer than what the replica says.
+	Latest        *Sandbox `protobuf:"bytes,13,opt,name=latest,proto3" json:"latest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2819,6 +2823,20 @@ func (x *ReceiveRequest) GetReservation() uint64 {
 		return x.Reservation
 	}
 	return 0
+}
+
+func (x *ReceiveRequest) GetStayEnded() bool {
+	if x != nil {
+		return x.StayEnded
+	}
+	return false
+}
+
+func (x *ReceiveRequest) GetLatest() *Sandbox {
+	if x != nil {
+		return x.Latest
+	}
+	return nil
 }
 
 type ReceiveResponse struct {
@@ -3851,7 +3869,9 @@ type PauseRequest struct {
 	// The timeout has expired. The sandbox's own setting selects the kind, and it is killed if pausing fails repeatedly.
 	TimedOut bool `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// Explains a pause that differs from what a user requested. Nodes of earlier versions ignore it.
-	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// A temporary cause makes the sandbox interrupted. Any other ends an interruption.
+	Cause         string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3917,6 +3937,13 @@ func (x *PauseRequest) GetTimedOut() bool {
 func (x *PauseRequest) GetReason() string {
 	if x != nil {
 		return x.Reason
+	}
+	return ""
+}
+
+func (x *PauseRequest) GetCause() string {
+	if x != nil {
+		return x.Cause
 	}
 	return ""
 }
@@ -3989,7 +4016,9 @@ type ResumeRequest struct {
 	// Resume the sandbox only if it is interrupted, with the time that it had left. timeout is ignored.
 	Interrupted bool `protobuf:"varint,7,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	// See Load.admitted.
-	Reservation   uint64 `protobuf:"fixed64,8,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	Reservation uint64 `protobuf:"fixed64,8,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	// Resume even from a checkpoint that is known to be damaged.
+	AllowDamaged  bool `protobuf:"varint,9,opt,name=allow_damaged,json=allowDamaged,proto3" json:"allow_damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4078,6 +4107,13 @@ func (x *ResumeRequest) GetReservation() uint64 {
 		return x.Reservation
 	}
 	return 0
+}
+
+func (x *ResumeRequest) GetAllowDamaged() bool {
+	if x != nil {
+		return x.AllowDamaged
+	}
+	return false
 }
 
 type ResizeRequest struct {
@@ -5603,7 +5639,12 @@ type Sandbox struct {
 	RecoveredAt   *timestamppb.Timestamp `protobuf:"bytes,41,opt,name=recovered_at,json=recoveredAt,proto3" json:"recovered_at,omitempty"`
 	RecoveredFrom *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=recovered_from,json=recoveredFrom,proto3" json:"recovered_from,omitempty"`
 	// The shutdown or the failure of its host has paused it, and the server should resume it.
-	Interrupted   bool `protobuf:"varint,43,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	Interrupted bool `protobuf:"varint,43,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Why it does not execute. Releases before 0.5 omit it.
+	Cause string `protobuf:"bytes,44,opt,name=cause,proto3" json:"cause,omitempty"`
+	// Its checkpoint has failed a verification.
+	Damaged       bool  `protobuf:"varint,45,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Loss          *Loss `protobuf:"bytes,46,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5918,6 +5959,88 @@ func (x *Sandbox) GetInterrupted() bool {
 	return false
 }
 
+func (x *Sandbox) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Sandbox) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Sandbox) GetLoss() *Loss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
+// Loss records that only a sandbox's files could be saved.
+type Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Cause         string                 `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *Loss) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *Loss) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Loss) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // RecoveryPoint is the last saved state of a sandbox that has run since.
 type RecoveryPoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5931,7 +6054,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6066,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6079,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -6004,7 +6127,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6016,7 +6139,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6029,7 +6152,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -6096,7 +6219,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6231,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6244,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -6195,7 +6318,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6207,7 +6330,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6220,7 +6343,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -6422,7 +6545,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6434,7 +6557,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6447,7 +6570,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -6473,7 +6596,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6485,7 +6608,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6498,7 +6621,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetRequest) GetId() string {
@@ -6517,7 +6640,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6529,7 +6652,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6542,7 +6665,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -6561,7 +6684,7 @@ type CancelCreateRequest struct {
 
 func (x *CancelCreateRequest) Reset() {
 	*x = CancelCreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6573,7 +6696,7 @@ func (x *CancelCreateRequest) String() string {
 func (*CancelCreateRequest) ProtoMessage() {}
 
 func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6586,7 +6709,7 @@ func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateRequest.ProtoReflect.Descriptor instead.
 func (*CancelCreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CancelCreateRequest) GetReservation() uint64 {
@@ -6604,7 +6727,7 @@ type CancelCreateResponse struct {
 
 func (x *CancelCreateResponse) Reset() {
 	*x = CancelCreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6616,7 +6739,7 @@ func (x *CancelCreateResponse) String() string {
 func (*CancelCreateResponse) ProtoMessage() {}
 
 func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6629,7 +6752,7 @@ func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateResponse.ProtoReflect.Descriptor instead.
 func (*CancelCreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 type KillRequest struct {
@@ -6646,7 +6769,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6658,7 +6781,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6671,7 +6794,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6712,7 +6835,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6724,7 +6847,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6737,7 +6860,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *KillResponse) GetLoad() *Load {
@@ -6762,7 +6885,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6774,7 +6897,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6787,7 +6910,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6827,7 +6950,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6839,7 +6962,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6852,7 +6975,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -6872,7 +6995,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +7007,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +7020,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -6923,7 +7046,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6935,7 +7058,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6948,7 +7071,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -6969,7 +7092,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6981,7 +7104,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6994,7 +7117,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -7020,7 +7143,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7032,7 +7155,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7045,7 +7168,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -7066,7 +7189,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7078,7 +7201,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7091,7 +7214,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -7116,7 +7239,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7128,7 +7251,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7141,7 +7264,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 type EgressLogRequest struct {
@@ -7156,7 +7279,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7168,7 +7291,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7181,7 +7304,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -7226,7 +7349,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7361,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7374,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -7347,7 +7470,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7359,7 +7482,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7372,7 +7495,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -7393,7 +7516,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7405,7 +7528,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7418,7 +7541,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -7459,7 +7582,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7471,7 +7594,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7484,7 +7607,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -7552,7 +7675,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7687,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7700,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -7598,7 +7721,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7610,7 +7733,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7623,7 +7746,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -7661,7 +7784,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7673,7 +7796,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7686,7 +7809,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7733,7 +7856,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7745,7 +7868,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7758,7 +7881,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7825,7 +7948,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7837,7 +7960,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7850,7 +7973,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -8049,7 +8172,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8061,7 +8184,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8074,7 +8197,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BuildStep) GetType() string {
@@ -8114,7 +8237,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8126,7 +8249,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8139,7 +8262,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -8162,7 +8285,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +8297,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8310,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -8262,7 +8385,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8274,7 +8397,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8287,7 +8410,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -8454,7 +8577,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8589,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8602,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -8504,7 +8627,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8516,7 +8639,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8529,7 +8652,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 type ListTemplateImagesRequest struct {
@@ -8540,7 +8663,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8552,7 +8675,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8565,7 +8688,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 type ListTemplateImagesResponse struct {
@@ -8577,7 +8700,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8589,7 +8712,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8602,7 +8725,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -8623,7 +8746,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8635,7 +8758,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8648,7 +8771,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -8675,7 +8798,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8687,7 +8810,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8700,7 +8823,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListUnusedImagesRequest) GetNeedBytes() int64 {
@@ -8724,7 +8847,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8736,7 +8859,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8749,7 +8872,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8794,7 +8917,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8806,7 +8929,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8819,7 +8942,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -8884,7 +9007,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8896,7 +9019,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8909,7 +9032,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -8946,7 +9069,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8958,7 +9081,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9094,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -9003,7 +9126,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9015,7 +9138,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9028,7 +9151,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
 }
 
 type ListImageCopiesRequest struct {
@@ -9039,7 +9162,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9174,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9187,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
 }
 
 type ListImageCopiesResponse struct {
@@ -9077,7 +9200,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9089,7 +9212,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9102,7 +9225,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -9121,7 +9244,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9133,7 +9256,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9146,7 +9269,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -9164,7 +9287,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[131]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9176,7 +9299,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[131]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9189,7 +9312,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{131}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{132}
 }
 
 type Load struct {
@@ -9224,7 +9347,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[132]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9359,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[132]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9372,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{132}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -9377,7 +9500,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[133]
+	mi := &file_agent_v1_agent_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9389,7 +9512,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[133]
+	mi := &file_agent_v1_agent_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9402,7 +9525,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{133}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -9625,7 +9748,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05heirs\x18\x04 \x03(\tR\x05heirs\"^\n" +
 	"\x0eDepartResponse\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12\"\n" +
-	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xf7\x02\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xc1\x03\n" +
 	"\x0eReceiveRequest\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12$\n" +
@@ -9637,7 +9760,10 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x04keys\x18\x06 \x03(\v2\".agent.v1.ReceiveRequest.KeysEntryR\x04keys\x12%\n" +
 	"\x04lost\x18\n" +
 	" \x01(\v2\x11.agent.v1.SandboxR\x04lost\x12 \n" +
-	"\vreservation\x18\v \x01(\x06R\vreservation\x1a7\n" +
+	"\vreservation\x18\v \x01(\x06R\vreservation\x12\x1d\n" +
+	"\n" +
+	"stay_ended\x18\f \x01(\bR\tstayEnded\x12)\n" +
+	"\x06latest\x18\r \x01(\v2\x11.agent.v1.SandboxR\x06latest\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x01\n" +
@@ -9720,7 +9846,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\aStartup\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\tR\acommand\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\tR\x05ready\x12-\n" +
-	"\x05guest\x18\x03 \x01(\v2\x17.agent.v1.GuestSettingsR\x05guest\"\xa1\x01\n" +
+	"\x05guest\x18\x03 \x01(\v2\x17.agent.v1.GuestSettingsR\x05guest\"\xb7\x01\n" +
 	"\fPauseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x18.agent.v1.CheckpointKindR\x04kind\x12\x1e\n" +
@@ -9728,10 +9854,11 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"generation\x18\x03 \x01(\x03R\n" +
 	"generation\x12\x1b\n" +
 	"\ttimed_out\x18\x04 \x01(\bR\btimedOut\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"`\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05cause\x18\x06 \x01(\tR\x05cause\"`\n" +
 	"\rPauseResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\"\n" +
-	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\x9e\x02\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xc3\x02\n" +
 	"\rResumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1f\n" +
@@ -9742,7 +9869,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"auto_pause\x18\x05 \x01(\bH\x00R\tautoPause\x88\x01\x01\x12\x1c\n" +
 	"\tpermitted\x18\x06 \x01(\bR\tpermitted\x12 \n" +
 	"\vinterrupted\x18\a \x01(\bR\vinterrupted\x12 \n" +
-	"\vreservation\x18\b \x01(\x06R\vreservationB\r\n" +
+	"\vreservation\x18\b \x01(\x06R\vreservation\x12#\n" +
+	"\rallow_damaged\x18\t \x01(\bR\fallowDamagedB\r\n" +
 	"\v_auto_pause\"p\n" +
 	"\rResizeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
@@ -9857,7 +9985,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\tmilli_cpu\x18\x01 \x01(\x03R\bmilliCpu\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\xca\r\n" +
+	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\"\x9e\x0e\n" +
 	"\aSandbox\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1f\n" +
@@ -9907,10 +10035,17 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0erecovery_point\x18( \x01(\v2\x17.agent.v1.RecoveryPointR\rrecoveryPoint\x12=\n" +
 	"\frecovered_at\x18) \x01(\v2\x1a.google.protobuf.TimestampR\vrecoveredAt\x12A\n" +
 	"\x0erecovered_from\x18* \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveredFrom\x12 \n" +
-	"\vinterrupted\x18+ \x01(\bR\vinterrupted\x1a;\n" +
+	"\vinterrupted\x18+ \x01(\bR\vinterrupted\x12\x14\n" +
+	"\x05cause\x18, \x01(\tR\x05cause\x12\x18\n" +
+	"\adamaged\x18- \x01(\bR\adamaged\x12\"\n" +
+	"\x04loss\x18. \x01(\v2\x0e.agent.v1.LossR\x04loss\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
+	"\x04Loss\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"\xa4\x01\n" +
 	"\rRecoveryPoint\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12,\n" +
@@ -10325,7 +10460,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 152)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -10415,81 +10550,82 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*DescribeImageResponse)(nil),        // 85: agent.v1.DescribeImageResponse
 	(*Resources)(nil),                    // 86: agent.v1.Resources
 	(*Sandbox)(nil),                      // 87: agent.v1.Sandbox
-	(*RecoveryPoint)(nil),                // 88: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 89: agent.v1.EgressRules
-	(*Ports)(nil),                        // 90: agent.v1.Ports
-	(*CreateRequest)(nil),                // 91: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 92: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 93: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 94: agent.v1.GetResponse
-	(*CancelCreateRequest)(nil),          // 95: agent.v1.CancelCreateRequest
-	(*CancelCreateResponse)(nil),         // 96: agent.v1.CancelCreateResponse
-	(*KillRequest)(nil),                  // 97: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 98: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 99: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 100: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 101: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 102: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 103: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 104: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 105: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 106: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 107: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 108: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 109: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 110: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 111: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 112: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 113: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 114: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 115: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 116: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 117: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 118: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 119: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 120: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 121: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 122: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 123: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 124: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 125: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 126: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 127: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 128: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 129: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 130: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 131: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 132: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 133: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 134: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 135: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 136: agent.v1.Load
-	(*HostProblem)(nil),                  // 137: agent.v1.HostProblem
-	nil,                                  // 138: agent.v1.Storage.ParametersEntry
-	nil,                                  // 139: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 140: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 141: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 142: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 143: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 144: agent.v1.ResolveImageResponse.ManifestsEntry
-	nil,                                  // 145: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 146: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 147: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 148: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 149: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 150: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 151: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 152: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 153: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 154: agent.v1.BuildRequest.ManifestsEntry
-	nil,                                  // 155: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 156: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 157: google.protobuf.Duration
+	(*Loss)(nil),                         // 88: agent.v1.Loss
+	(*RecoveryPoint)(nil),                // 89: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 90: agent.v1.EgressRules
+	(*Ports)(nil),                        // 91: agent.v1.Ports
+	(*CreateRequest)(nil),                // 92: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 93: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 94: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 95: agent.v1.GetResponse
+	(*CancelCreateRequest)(nil),          // 96: agent.v1.CancelCreateRequest
+	(*CancelCreateResponse)(nil),         // 97: agent.v1.CancelCreateResponse
+	(*KillRequest)(nil),                  // 98: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 99: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 100: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 101: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 102: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 103: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 104: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 105: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 106: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 107: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 108: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 109: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 110: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 111: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 112: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 113: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 114: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 115: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 116: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 117: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 118: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 119: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 120: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 121: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 122: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 123: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 124: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 125: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 126: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 127: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 128: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 129: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 130: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 131: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 132: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 133: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 134: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 135: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 136: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 137: agent.v1.Load
+	(*HostProblem)(nil),                  // 138: agent.v1.HostProblem
+	nil,                                  // 139: agent.v1.Storage.ParametersEntry
+	nil,                                  // 140: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 141: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 142: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 143: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 144: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 145: agent.v1.ResolveImageResponse.ManifestsEntry
+	nil,                                  // 146: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 147: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 148: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 149: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 150: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 151: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 152: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 153: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 154: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 155: agent.v1.BuildRequest.ManifestsEntry
+	nil,                                  // 156: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 157: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 158: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	156, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	157, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	157, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	158, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -10498,259 +10634,262 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	138, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	139, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	156, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	157, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	157, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	158, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.MountVolumeRequest.mount:type_name -> agent.v1.VolumeMount
 	87,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
 	34,  // 20: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
 	86,  // 21: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	139, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	140, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
 	57,  // 23: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
 	87,  // 24: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	140, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	141, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
 	87,  // 26: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
 	57,  // 27: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
 	58,  // 28: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	157, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	157, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	157, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	158, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	158, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	158, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
 	39,  // 32: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	136, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	137, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
 	39,  // 34: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
 	34,  // 35: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	141, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	142, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
 	87,  // 37: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	87,  // 38: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 39: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	87,  // 40: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 41: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	87,  // 42: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 43: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	136, // 44: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	87,  // 45: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	157, // 46: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
-	54,  // 47: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	136, // 48: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
-	1,   // 49: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	86,  // 50: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	156, // 51: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 52: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	142, // 53: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
-	59,  // 54: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
-	58,  // 55: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
-	1,   // 56: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	87,  // 57: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 58: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	157, // 59: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	86,  // 60: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
-	87,  // 61: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 62: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
-	87,  // 63: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 64: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	1,   // 65: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	57,  // 66: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	87,  // 67: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 68: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	58,  // 69: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	86,  // 70: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	78,  // 71: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	143, // 72: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	82,  // 73: agent.v1.ResolveImageResponse.layers:type_name -> agent.v1.ImageLayer
-	144, // 74: agent.v1.ResolveImageResponse.manifests:type_name -> agent.v1.ResolveImageResponse.ManifestsEntry
-	82,  // 75: agent.v1.EstimatePullRequest.layers:type_name -> agent.v1.ImageLayer
-	78,  // 76: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	145, // 77: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	86,  // 78: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	2,   // 79: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	86,  // 80: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	146, // 81: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	156, // 82: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	156, // 83: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	156, // 84: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	1,   // 85: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	156, // 86: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	1,   // 87: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	157, // 88: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	157, // 89: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	90,  // 90: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	31,  // 91: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	89,  // 92: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	88,  // 93: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	156, // 94: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	156, // 95: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	156, // 96: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
-	1,   // 97: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	86,  // 98: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	147, // 99: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	148, // 100: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	157, // 101: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	58,  // 102: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	1,   // 103: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	34,  // 104: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	90,  // 105: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	149, // 106: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	31,  // 107: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	89,  // 108: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	87,  // 109: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 110: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	87,  // 111: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	136, // 112: agent.v1.KillResponse.load:type_name -> agent.v1.Load
-	157, // 113: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	87,  // 114: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	150, // 115: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	87,  // 116: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	89,  // 117: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	87,  // 118: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	156, // 119: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	156, // 120: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	108, // 121: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	156, // 122: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	156, // 123: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	156, // 124: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	111, // 125: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	156, // 126: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	156, // 127: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	151, // 128: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	114, // 129: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 130: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	117, // 131: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	86,  // 132: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	78,  // 133: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	152, // 134: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	58,  // 135: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	89,  // 136: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	153, // 137: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	154, // 138: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
-	157, // 139: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 140: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	114, // 141: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 142: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	57,  // 143: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	86,  // 144: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	78,  // 145: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	82,  // 146: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
-	157, // 147: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
-	125, // 148: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	34,  // 149: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	155, // 150: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	86,  // 151: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	86,  // 152: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	137, // 153: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 154: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	91,  // 155: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	95,  // 156: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
-	93,  // 157: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	97,  // 158: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	99,  // 159: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	101, // 160: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	103, // 161: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	107, // 162: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	105, // 163: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	110, // 164: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	113, // 165: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	116, // 166: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	119, // 167: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	72,  // 168: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	74,  // 169: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	76,  // 170: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	121, // 171: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	123, // 172: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	126, // 173: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	128, // 174: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	130, // 175: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	132, // 176: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	134, // 177: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	79,  // 178: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	80,  // 179: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
-	83,  // 180: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
-	60,  // 181: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	62,  // 182: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	66,  // 183: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	68,  // 184: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	63,  // 185: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	70,  // 186: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	35,  // 187: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	37,  // 188: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	40,  // 189: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	42,  // 190: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	44,  // 191: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	46,  // 192: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	48,  // 193: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	55,  // 194: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	50,  // 195: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	52,  // 196: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 197: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 198: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 199: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 200: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 201: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 202: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	32,  // 203: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
-	29,  // 204: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 205: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 206: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	92,  // 207: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	96,  // 208: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
-	94,  // 209: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	98,  // 210: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	100, // 211: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	102, // 212: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	104, // 213: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	109, // 214: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	106, // 215: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	112, // 216: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	115, // 217: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	118, // 218: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	120, // 219: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	73,  // 220: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	75,  // 221: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	77,  // 222: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	122, // 223: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	124, // 224: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	127, // 225: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	129, // 226: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	131, // 227: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	133, // 228: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	135, // 229: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	85,  // 230: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	81,  // 231: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
-	84,  // 232: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
-	61,  // 233: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	65,  // 234: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	67,  // 235: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	69,  // 236: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	64,  // 237: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	71,  // 238: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	36,  // 239: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	38,  // 240: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	41,  // 241: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	43,  // 242: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	45,  // 243: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	47,  // 244: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	49,  // 245: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	56,  // 246: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	51,  // 247: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	53,  // 248: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 249: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 250: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 251: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 252: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 253: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 254: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	33,  // 255: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
-	30,  // 256: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 257: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 258: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	207, // [207:259] is the sub-list for method output_type
-	155, // [155:207] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	87,  // 38: agent.v1.ReceiveRequest.latest:type_name -> agent.v1.Sandbox
+	87,  // 39: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 40: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	87,  // 41: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 42: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	87,  // 43: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 44: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	137, // 45: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	87,  // 46: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	158, // 47: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	54,  // 48: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
+	137, // 49: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	1,   // 50: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
+	86,  // 51: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	157, // 52: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	58,  // 53: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	143, // 54: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	59,  // 55: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
+	58,  // 56: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
+	1,   // 57: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
+	87,  // 58: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 59: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	158, // 60: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	86,  // 61: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	87,  // 62: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 63: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	87,  // 64: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 65: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	1,   // 66: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	57,  // 67: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	87,  // 68: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 69: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	58,  // 70: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	86,  // 71: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	78,  // 72: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	144, // 73: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	82,  // 74: agent.v1.ResolveImageResponse.layers:type_name -> agent.v1.ImageLayer
+	145, // 75: agent.v1.ResolveImageResponse.manifests:type_name -> agent.v1.ResolveImageResponse.ManifestsEntry
+	82,  // 76: agent.v1.EstimatePullRequest.layers:type_name -> agent.v1.ImageLayer
+	78,  // 77: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	146, // 78: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	86,  // 79: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 80: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	86,  // 81: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	147, // 82: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	157, // 83: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	157, // 84: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	157, // 85: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 86: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	157, // 87: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 88: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	158, // 89: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	158, // 90: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	91,  // 91: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 92: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	90,  // 93: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	89,  // 94: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	157, // 95: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	157, // 96: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	88,  // 97: agent.v1.Sandbox.loss:type_name -> agent.v1.Loss
+	157, // 98: agent.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	157, // 99: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 100: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	86,  // 101: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	148, // 102: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	149, // 103: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	158, // 104: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	58,  // 105: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 106: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	34,  // 107: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	91,  // 108: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	150, // 109: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 110: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	90,  // 111: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	87,  // 112: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 113: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	87,  // 114: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	137, // 115: agent.v1.KillResponse.load:type_name -> agent.v1.Load
+	158, // 116: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	87,  // 117: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	151, // 118: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	87,  // 119: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	90,  // 120: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	87,  // 121: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	157, // 122: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	157, // 123: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	109, // 124: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	157, // 125: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	157, // 126: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	157, // 127: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	112, // 128: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	157, // 129: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	157, // 130: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	152, // 131: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	115, // 132: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 133: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	118, // 134: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	86,  // 135: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	78,  // 136: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	153, // 137: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	58,  // 138: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	90,  // 139: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	154, // 140: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	155, // 141: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
+	158, // 142: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 143: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	115, // 144: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	58,  // 145: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	57,  // 146: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	86,  // 147: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	78,  // 148: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	82,  // 149: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
+	158, // 150: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
+	126, // 151: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	34,  // 152: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	156, // 153: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	86,  // 154: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	86,  // 155: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	138, // 156: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 157: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	92,  // 158: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	96,  // 159: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
+	94,  // 160: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	98,  // 161: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	100, // 162: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	102, // 163: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	104, // 164: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	108, // 165: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	106, // 166: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	111, // 167: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	114, // 168: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	117, // 169: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	120, // 170: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	72,  // 171: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	74,  // 172: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	76,  // 173: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	122, // 174: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	124, // 175: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	127, // 176: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	129, // 177: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	131, // 178: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	133, // 179: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	135, // 180: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	79,  // 181: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	80,  // 182: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	83,  // 183: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
+	60,  // 184: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	62,  // 185: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	66,  // 186: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	68,  // 187: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	63,  // 188: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	70,  // 189: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	35,  // 190: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	37,  // 191: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	40,  // 192: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	42,  // 193: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	44,  // 194: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	46,  // 195: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	48,  // 196: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	55,  // 197: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	50,  // 198: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	52,  // 199: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 200: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 201: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 202: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 203: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 204: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 205: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	32,  // 206: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
+	29,  // 207: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 208: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 209: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	93,  // 210: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	97,  // 211: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
+	95,  // 212: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	99,  // 213: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	101, // 214: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	103, // 215: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	105, // 216: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	110, // 217: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	107, // 218: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	113, // 219: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	116, // 220: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	119, // 221: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	121, // 222: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	73,  // 223: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	75,  // 224: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	77,  // 225: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	123, // 226: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	125, // 227: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	128, // 228: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	130, // 229: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	132, // 230: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	134, // 231: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	136, // 232: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	85,  // 233: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	81,  // 234: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	84,  // 235: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
+	61,  // 236: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	65,  // 237: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	67,  // 238: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	69,  // 239: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	64,  // 240: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	71,  // 241: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	36,  // 242: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	38,  // 243: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	41,  // 244: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	43,  // 245: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	45,  // 246: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	47,  // 247: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	49,  // 248: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	56,  // 249: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	51,  // 250: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	53,  // 251: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 252: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 253: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 254: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 255: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 256: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 257: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	33,  // 258: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
+	30,  // 259: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 260: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 261: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	210, // [210:262] is the sub-list for method output_type
+	158, // [158:210] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -10759,14 +10898,14 @@ func file_agent_v1_agent_proto_init() {
 		return
 	}
 	file_agent_v1_agent_proto_msgTypes[58].OneofWrappers = []any{}
-	file_agent_v1_agent_proto_msgTypes[116].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[117].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   152,
+			NumMessages:   153,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

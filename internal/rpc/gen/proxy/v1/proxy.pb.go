@@ -196,7 +196,9 @@ type Route struct {
 	// The SHA-256 of its access token, if the proxy must verify that token.
 	AccessSum []byte `protobuf:"bytes,11,opt,name=access_sum,json=accessSum,proto3" json:"access_sum,omitempty"`
 	// The guest agent's token, if it differs from the access token.
-	AgentToken    string `protobuf:"bytes,12,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
+	AgentToken string `protobuf:"bytes,12,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
+	// Why the sandbox does not execute. Releases before 0.5 omit it.
+	Cause         string `protobuf:"bytes,13,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -311,6 +313,13 @@ func (x *Route) GetAccessSum() []byte {
 func (x *Route) GetAgentToken() string {
 	if x != nil {
 		return x.AgentToken
+	}
+	return ""
+}
+
+func (x *Route) GetCause() string {
+	if x != nil {
+		return x.Cause
 	}
 	return ""
 }
@@ -1344,7 +1353,7 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x03R\aversion\x12\x1a\n" +
 	"\bsnapshot\x18\x03 \x01(\bR\bsnapshot\x12'\n" +
 	"\x06routes\x18\x04 \x03(\v2\x0f.proxy.v1.RouteR\x06routes\x12$\n" +
-	"\x05nodes\x18\x05 \x03(\v2\x0e.proxy.v1.NodeR\x05nodes\"\xe4\x02\n" +
+	"\x05nodes\x18\x05 \x03(\v2\x0e.proxy.v1.NodeR\x05nodes\"\xfa\x02\n" +
 	"\x05Route\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12%\n" +
@@ -1364,7 +1373,8 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\n" +
 	"access_sum\x18\v \x01(\fR\taccessSum\x12\x1f\n" +
 	"\vagent_token\x18\f \x01(\tR\n" +
-	"agentToken\"r\n" +
+	"agentToken\x12\x14\n" +
+	"\x05cause\x18\r \x01(\tR\x05cause\"r\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
