@@ -36,8 +36,10 @@ func TestPauseBeforeResponse(t *testing.T) {
 // TestPauseDuringRetryableRequest pauses an auto-resume sandbox during an old, retryable request. The request resumes the sandbox after a
 // timeout pause, but not after an explicit pause. A new request resumes it in both cases.
 func TestPauseDuringRetryableRequest(t *testing.T) {
-	for reason, want := range map[string]int{"": http.StatusBadGateway, "timeout": http.StatusTeapot} {
-		t.Run("reason "+reason, func(t *testing.T) {
+	reasons := map[types.Cause]string{types.CauseRequest: "paused on request; only its files were saved", types.CauseTimeout: "timeout"}
+	for cause, want := range map[types.Cause]int{types.CauseRequest: http.StatusBadGateway, types.CauseTimeout: http.StatusTeapot, types.CauseMove: http.StatusTeapot} {
+		reason := reasons[cause]
+		t.Run(string(cause), func(t *testing.T) {
 			r := newRig(t, nil)
 			r.proxy.forwarder.maxResumeAge = 0
 			entered := make(chan struct{}, 1)
@@ -50,9 +52,9 @@ func TestPauseDuringRetryableRequest(t *testing.T) {
 			}
 			out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
 			<-entered
-			r.end(testID, types.StatePausing, reason)
+			r.endWith(testID, types.Route{State: types.StatePausing, Cause: cause, Reason: reason})
 			paused := wakeable()
-			paused.Generation, paused.Reason = 8, reason
+			paused.Generation, paused.Cause, paused.Reason = 8, cause, reason
 			r.set(testID, paused)
 			if got := <-out; got.status != want {
 				t.Errorf("the open request: %+v, want %d", got, want)

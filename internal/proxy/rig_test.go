@@ -214,9 +214,13 @@ func (w *fakeCluster) point(id types.SandboxID, port uint16, addr string) {
 
 // end updates a sandbox's route and closes its connections, as its node would.
 func (w *fakeCluster) end(id types.SandboxID, state types.SandboxState, reason string) {
+	w.endWith(id, types.Route{State: state, Cause: types.LegacyCause(state, reason), Reason: reason})
+}
+
+func (w *fakeCluster) endWith(id types.SandboxID, route types.Route) {
 	w.mu.Lock()
 	conns := w.conns[id]
-	w.putLocked(id, types.Route{State: state, Reason: reason})
+	w.putLocked(id, route)
 	w.mu.Unlock()
 	for _, c := range conns {
 		_ = c.Close()

@@ -20,7 +20,7 @@ func TestDrainPlan(t *testing.T) {
 	hasAll(t, out, code, 0, "sandbox "+plain+" stays: no other node", "sandbox "+mounter+" stays", "volume busy stays: sandbox "+mounter, "volume idle stays", "VM one stays", "no other node is ready")
 	out, code = try(t, m, "node", "drain", m.Name, "--dry-run", "--force")
 	hasAll(t, out, code, 0, "sandbox "+mounter+" is killed", "volume busy stays: no other node")
-	if out, _ = m.CLI(t.Context(), "node", "drain", m.Name, "--dry-run", "-o", "json"); strings.Contains(out, mounter) {
-		t.Errorf("a sandbox with a volume would move: %s", out)
+	if out, code = try(t, m, "node", "drain", m.Name, "--dry-run", "-o", "json"); code != 0 || strings.Contains(out, `"`+mounter+`"`) {
+		t.Errorf("exit code %d, want 0 and no move of the sandbox with a volume: %s", code, out)
 	}
 }

@@ -150,7 +150,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	}
 	command.Row(w, "state", s.State)
 	if s.Cause != "" {
-		command.Row(w, "cause", causeText(s))
+		command.Row(w, "cause", causeText(&s))
 	}
 	if s.Reason != "" {
 		command.Row(w, "reason", s.Reason)

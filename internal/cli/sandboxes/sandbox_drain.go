@@ -23,7 +23,7 @@ func DrainList(ctx context.Context, a *command.App, node string, req client.Drai
 	if err != nil {
 		return cn.Check(err)
 	}
-	filter := client.ListSandboxesOptions{States: []string{stateRunning, statePaused}}
+	filter := client.ListSandboxesOptions{States: []string{stateRunning, statePaused, "lost", "failed"}}
 	own := cn.API
 	cn.API = own.WithProject(command.AllProjects).WithAccessCheck()
 	all, err := listSandboxes(ctx, cn, filter)
@@ -34,7 +34,7 @@ func DrainList(ctx context.Context, a *command.App, node string, req client.Drai
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return s.NodeID != n.ID })
+	all = slices.DeleteFunc(all, func(s client.Sandbox) bool { return s.NodeID != n.ID || !s.EndedAt.IsZero() && !s.Recoverable })
 	var notes []string
 	plan, err := own.PlanDrain(ctx, n.ID, req)
 	switch {

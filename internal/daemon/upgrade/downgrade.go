@@ -188,6 +188,7 @@ func (d *downgrade) checkSandboxes(ctx context.Context) error {
 		}
 		if types.SandboxState(s.State).Ended() {
 			d.add(4, !s.RecoveryPointAt.IsZero(), Loss{"sandbox", s.Project, s.ID, "can no longer be recovered"})
+			d.add(5, s.Cause == string(types.CauseNodeRemoved), Loss{"sandbox", s.Project, s.ID, "can be recovered although it may still run; recover or kill it first"})
 			continue
 		}
 		interval, _ := types.ParseCheckpointInterval(s.Metadata[types.KeyCheckpointEvery]) // the server has validated it

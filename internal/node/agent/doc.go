@@ -7,7 +7,7 @@
 //
 // Each of its components depends only on those before it:
 //
-//   - registry has the sandboxes and their records (registry.go, clock.go).
+//   - registry has the sandboxes and their records (registry.go, clock.go). Its apply makes every transition (transition.go).
 //   - Package artifacts tracks which images and checkpoints are needed. artifacts.go and evict.go serve its commands.
 //   - guests starts, connects to and stops guests (start.go, guest.go, dial.go, memory.go).
 //   - pools creates warm sandboxes and admits all sandboxes (warm.go, admit.go). Package warmpool tracks the warm ones.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -251,6 +252,12 @@ func TestNeverOverCapacity(t *testing.T) {
 	opt := Options{Capacity: times(small(), room)}
 	j := openAt(t, path, opt)
 	var wg sync.WaitGroup
+	var admitted atomic.Int64
+	defer func() {
+		if n := admitted.Load(); n <= room || n == 12*40 {
+			t.Errorf("%d admissions succeeded, want more than fit at once, but not all", n)
+		}
+	}()
 	for seed := range uint64(12) {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, 1))
@@ -261,6 +268,7 @@ func TestNeverOverCapacity(t *testing.T) {
 				r.Resources.MemoryBytes = 256*mib + rng.Int64N(512*mib)
 				_, _, err := j.Admit(ctx, r)
 				if err == nil {
+					admitted.Add(1)
 					mine = append(mine, r)
 				} else if !errors.Is(err, errdefs.ErrExhausted) {
 					t.Error(err)

@@ -1238,6 +1238,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/sandboxes/{id}/restart": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Reboot a sandbox from its files. It keeps its ID, state and timeout. */
+        post: operations["restartSandbox"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/sandboxes/{id}/resume": {
         parameters: {
             query?: never;
@@ -4659,6 +4676,8 @@ export interface components {
         };
         /** @description Options for recovering a sandbox. */
         RecoverSandbox: {
+            /** @description States that the host of a sandbox with the cause node_removed is powered off. It needs the permission to remove nodes. */
+            host_is_off?: boolean;
             /**
              * Format: int64
              * @description Timeout from now; -1 for none. Default: its original timeout.
@@ -4740,6 +4759,8 @@ export interface components {
         };
         /** @description Options for resuming a sandbox. */
         ResumeSandbox: {
+            /** @description Resume from a checkpoint that is known to be damaged. The sandbox may then have corrupt files or memory. */
+            allow_damaged?: boolean;
             /** @description Boot from the files and discard the saved memory. The status is 501 for a VM sandbox that was paused with its memory. */
             cold?: boolean;
             /**
@@ -4796,6 +4817,10 @@ export interface components {
             auto_pause_kind?: "memory" | "files";
             /** @description A request resumes it while it is paused. */
             auto_resume?: boolean;
+            /** @description Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, node_down or node_removed. Later versions may add values. */
+            cause?: string;
+            /** @description Its checkpoint has failed a verification. */
+            damaged?: boolean;
             /**
              * Format: date-time
              * @description When its project's retention rule deletes it, unless it is resumed first. Absent if no rule applies.
@@ -4815,6 +4840,8 @@ export interface components {
              * @enum {string}
              */
             engine?: "gvisor" | "qemu" | "container";
+            /** @description It is running, but does not execute until its node has enough disk space or memory. Its timeout is suspended. */
+            frozen?: boolean;
             /**
              * Format: int64
              * @description Increases by one with each change.
@@ -4823,13 +4850,14 @@ export interface components {
             id: string;
             /** @description The timeout counts from the last activity, so end_at moves. */
             idle_timeout?: boolean;
-            /** @description The shutdown or the failure of its host has paused it, and the server will resume it. */
+            /** @description The server will run it again without a request. */
             interrupted?: boolean;
             /**
              * @description The boundary between it and its host. An emulated VM is slow and is no security boundary. A container shares the host's kernel.
              * @enum {string}
              */
             isolation?: "gvisor" | "vm" | "emulated-vm" | "container";
+            loss?: components["schemas"]["SandboxLoss"];
             metadata?: {
                 [key: string]: string;
             };
@@ -4855,6 +4883,8 @@ export interface components {
             project?: string;
             /** @description Why it failed or was lost. */
             reason?: string;
+            /** @description It is lost or has failed, and has a recovery point. */
+            recoverable?: boolean;
             /**
              * Format: date-time
              * @description When it last returned to a recovery point.
@@ -4888,6 +4918,18 @@ export interface components {
             metadata: {
                 [key: string]: string;
             };
+        };
+        /** @description The latest loss of a sandbox's processes, because only its files could be saved. */
+        SandboxLoss: {
+            /**
+             * Format: date-time
+             * @description The time of that pause.
+             */
+            at: string;
+            /** @description The cause of that pause. */
+            cause: string;
+            /** @description Why its memory was not saved. */
+            message: string;
         };
         /** @description The nodes that could run a sandbox. */
         Schedule: {
@@ -5129,6 +5171,11 @@ export interface components {
             capacity: components["schemas"]["Resources"];
             /** @description Set if sandboxes have host names of the form PORT-ID.DOMAIN. May include a port. */
             domain?: string;
+            /**
+             * Format: int64
+             * @description 1 while new images stay compatible with releases before 0.5, and 2 after `cloister upgrade --finish`. Only for cluster administrators.
+             */
+            image_format?: number;
             /** @description Set if the caller may not read projects, so that sandboxes and templates are omitted. */
             machines_alone?: boolean;
             member?: components["schemas"]["Member"];
@@ -5248,6 +5295,11 @@ export interface components {
         };
         /** @description One build of a template. */
         TemplateBuild: {
+            /**
+             * Format: int64
+             * @description The part of `image_bytes` that the build's node did not share with earlier images.
+             */
+            added_bytes?: number;
             /**
              * @description Absent if the build is only a root file system.
              * @enum {string}
@@ -8561,6 +8613,38 @@ export interface operations {
                 };
             };
             400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    restartSandbox: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
             401: components["responses"]["Unauthorized"];
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
