@@ -53,15 +53,21 @@ func TestPlanPoints(t *testing.T) {
 		}, []string{"forget/c" + oldPoint}},
 		"new rules": {func(v *copyView) { v.pointed[0].Egress = &types.EgressRules{Deny: []string{"0.0.0.0/0"}} }, []string{"save_point/"}},
 		"the node is only down": {func(v *copyView) {
-			v.nodes[0].ready, v.nodes[0].lost, v.pointed[0].State = false, true, types.StateLost
+			v.nodes[0].ready, v.nodes[0].lost, v.pointed[0].State, v.pointed[0].Cause = false, true, types.StateLost, types.CauseNodeDown
 		}, nil},
-		"the node has the point itself": {func(v *copyView) { v.pointed[0].State = types.StateLost }, nil},
+		"the node has the point itself": {func(v *copyView) { v.pointed[0].State = types.StateLost }, []string{"save_point/"}},
 		"the node was removed":          {removeHome, []string{"promote_point/"}},
 		"the node lacks the sandbox":    {func(v *copyView) { v.pointed = nil }, []string{"promote_point/"}},
 		"not during a restore":          {func(v *copyView) { removeHome(v); v.restoring = true }, nil},
 		"killed":                        {func(v *copyView) { removeHome(v); v.pointed[0].State = types.StateDeleted }, []string{"delete_point/"}},
 		"no copy is left":               {func(v *copyView) { v.nodes = v.nodes[1:2] }, []string{"delete_point/"}},
 		"promoted":                      {func(v *copyView) { removeHome(v); v.records["s"] = v.points["s"].Replica }, []string{"recover/c"}},
+		"not to a node of 0.4, which would run it twice": {func(v *copyView) {
+			removeHome(v)
+			r := v.points["s"].Replica
+			r.MayRun = true
+			v.records["s"] = r
+		}, nil},
 	} {
 		v := pointView()
 		tt.change(v)
