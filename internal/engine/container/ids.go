@@ -3,18 +3,22 @@ package container
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// Each guest has rangeSize user and group IDs. The ranges lie between 2^30 and 2^31, far above those of accounts and of /etc/subuid.
+// Each guest has rangeSize user and group IDs. The ranges lie between 2^30 and 2^31, far above those of accounts and of /etc/subuid. The
+// host IDs for the large IDs of images follow the last range.
 const (
-	rangeSize = 1 << 17
+	rangeSize = types.ContainerIDs
 	firstID   = 1 << 30
-	maxRanges = firstID / rangeSize
+	maxRanges = firstID / (rangeSize + types.MaxLargeIDs)
 )
 
 // idRange is the number of a range of IDs.
@@ -22,6 +26,18 @@ type idRange int
 
 // base returns the host's ID for the guest's root.
 func (r idRange) base() int { return firstID + int(r)*rangeSize }
+
+// idMap returns the IDs of a guest whose image has the given large IDs. It omits invalid ones, which another node may have recorded.
+func (r idRange) idMap(large []uint32) []syscall.SysProcIDMap {
+	ids, next := []syscall.SysProcIDMap{{ContainerID: 0, HostID: r.base(), Size: rangeSize}}, rangeSize
+	for i, id := range large[:min(len(large), types.MaxLargeIDs)] {
+		if int(id) >= next && id < math.MaxUint32 {
+			ids = append(ids, syscall.SysProcIDMap{ContainerID: int(id), HostID: idRange(maxRanges).base() + int(r)*types.MaxLargeIDs + i, Size: 1})
+			next = int(id) + 1
+		}
+	}
+	return ids
+}
 
 // idRanges assigns each guest its own range. The zero value is ready for use.
 type idRanges struct {
@@ -68,9 +84,9 @@ func (rs *idRanges) release(r idRange) {
 func (rs *idRanges) mapping(r idRange, program string) (*os.File, error) {
 	cached, ok := rs.mappings.Load(r)
 	if !ok {
-		var ns *os.File
-		if err := onThread(func() (err error) { ns, err = newMapping(r, program); return err }); err != nil {
-			return nil, fmt.Errorf("create a user namespace: %w", err)
+		ns, err := newMapping(r, nil, program)
+		if err != nil {
+			return nil, err
 		}
 		if cached, ok = rs.mappings.LoadOrStore(r, ns); ok {
 			_ = ns.Close() // read-only
@@ -80,10 +96,17 @@ func (rs *idRanges) mapping(r idRange, program string) (*os.File, error) {
 	return ns, nil
 }
 
-func newMapping(r idRange, program string) (*os.File, error) {
+func newMapping(r idRange, large []uint32, program string) (ns *os.File, err error) {
 	// The overlay writes as the host's root. Unless that has an ID on the disk, the kernel mounts it read-only.
-	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: r.base(), Size: rangeSize}, {ContainerID: rangeSize, HostID: 0, Size: 1}}
-	return newUserNamespace(ids, ids, program)
+	hostRoot := uint32(rangeSize)
+	for slices.Contains(large, hostRoot) {
+		hostRoot++
+	}
+	ids := append(r.idMap(large), syscall.SysProcIDMap{ContainerID: int(hostRoot), HostID: 0, Size: 1})
+	if err := onThread(func() (err error) { ns, err = newUserNamespace(ids, ids, program); return err }); err != nil {
+		return nil, fmt.Errorf("create a user namespace: %w", err)
+	}
+	return ns, nil
 }
 
 // newUserNamespace creates the namespace in a child that stops before the first instruction of program.

@@ -32,7 +32,10 @@ func ociSpec(s *engine.Spec, ids idRange, cgroupPath, cpus string) (*specs.Spec,
 	limit := min(files.Max, maxOpenFiles)
 	// The filter leaves nothing of CAP_SYS_ADMIN but setting the hostname.
 	caps := append(capabilities(), "CAP_SYS_ADMIN")
-	mapping := []specs.LinuxIDMapping{{ContainerID: 0, HostID: uint32(ids.base()), Size: rangeSize}} //nolint:gosec // below 2^31
+	var mapping []specs.LinuxIDMapping
+	for _, m := range ids.idMap(s.LargeIDs) {
+		mapping = append(mapping, specs.LinuxIDMapping{ContainerID: uint32(m.ContainerID), HostID: uint32(m.HostID), Size: uint32(m.Size)}) //nolint:gosec // IDs have 32 bits
+	}
 	return &specs.Spec{
 		Version:  "1.0.2", // that of runc 1.1
 		Hostname: cmp.Or(s.Hostname, string(s.ID)),

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,8 @@ type startOp struct {
 	// mapping belongs to idRanges. image and disk are loop devices, and volumes are the detached mounts for spec.Mounts.
 	mapping, image, disk *os.File
 	volumes              []*os.File
+	// rootMapping replaces mapping for a root with large IDs.
+	rootMapping *os.File
 }
 
 // Start implements engine.Engine.
@@ -104,6 +107,11 @@ func (s *startOp) open(ctx context.Context) (err error) {
 	if s.mapping, err = s.e.ranges.mapping(s.g.rec.IDs, s.e.runc.Path); err != nil {
 		return err
 	}
+	if len(s.spec.LargeIDs) > 0 {
+		if s.rootMapping, err = newMapping(s.g.rec.IDs, s.spec.LargeIDs, s.e.runc.Path); err != nil {
+			return err
+		}
+	}
 	if s.image, err = s.e.images.open(ctx, s.spec.RootFS); err != nil {
 		return err
 	}
@@ -126,7 +134,7 @@ func (s *startOp) open(ctx context.Context) (err error) {
 
 func (s *startOp) close() {
 	closefds.All(s.volumes)
-	_, _ = s.image.Close(), s.disk.Close() // read-only, or nil
+	_, _, _ = s.image.Close(), s.disk.Close(), s.rootMapping.Close() // read-only, or nil
 }
 
 // spawn mounts the guest's files and runs runc. It changes the calling thread's namespaces permanently.
@@ -135,7 +143,7 @@ func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 	if err := enterStage(); err != nil {
 		return 0, err
 	}
-	if err := mountRoot(s.image, s.disk, s.mapping, s.spec.Volatile); err != nil {
+	if err := mountRoot(s.image, s.disk, cmp.Or(s.rootMapping, s.mapping), s.spec.Volatile); err != nil {
 		return 0, err
 	}
 	root, err := os.Open(stageRoot)

@@ -159,6 +159,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 		spec.Env = append(spec.Env, mallocTunables)
 	}
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
+	spec.LargeIDs = gs.largeIDs(ctx, &r)
 	spec.Volatile = r.BuildID != "" // dpkg flushes every package
 	if spec.Mounts, err = gs.mountsOf(ctx, &r); err != nil {
 		return err
