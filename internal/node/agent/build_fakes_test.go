@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -314,4 +315,12 @@ func has(list []string, want string) bool {
 
 func (*fakeImages) Inspect(_ context.Context, _ string, read func(*tree.Tree) error) error {
 	return read(tree.New(tree.DefaultLimits()))
+}
+
+func (*fakeImages) SetFormat(int64) {}
+
+func (*fakeImages) Scrub(context.Context, func(string)) {}
+
+func (*fakeImages) Fingerprint(context.Context, string) (*image.Fingerprint, error) {
+	return nil, errors.ErrUnsupported
 }

@@ -88,6 +88,7 @@ type describer interface {
 
 // recorder creates the layers of steps.
 type recorder interface {
+	Fingerprint(ctx context.Context, digest string) (*image.Fingerprint, error)
 	NewRecorder() *image.Recorder
 	StepLayer(key string) (layer string, ok bool)
 	PutStep(key, layer string) error

@@ -234,8 +234,8 @@ func stepText(s recipe.Step) string {
 
 // step runs one step in the sandbox and stores its changes.
 func (r *run) step(ctx context.Context, s recipe.Step, after types.GuestSettings, i int) (layer string, err error) {
-	r.claimStep(i)
-	defer r.releaseStep(i)
+	r.claimStep(r.keys[i])
+	defer r.releaseStep(r.keys[i])
 	if r.sandbox == nil {
 		if err := r.openSandbox(ctx, r.layers, r.spec.stepEngine()); err != nil {
 			return "", err

@@ -15,11 +15,11 @@ type stepClaim struct {
 }
 
 // claimKey includes the proxy variables, because a step may hang without them.
-func (r *run) claimKey(i int) string { return hashOf(r.keys[i], fmt.Sprint(r.spec.runEnv)) }
+func (r *run) claimKey(step string) string { return hashOf(step, fmt.Sprint(r.spec.runEnv)) }
 
 // claimStep returns the claim on a step. It is the caller's unless another build has one.
-func (r *run) claimStep(i int) stepClaim {
-	key := r.claimKey(i)
+func (r *run) claimStep(step string) stepClaim {
+	key := r.claimKey(step)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.claims[key]; !ok {
@@ -28,8 +28,8 @@ func (r *run) claimStep(i int) stepClaim {
 	return r.claims[key]
 }
 
-func (r *run) releaseStep(i int) {
-	key := r.claimKey(i)
+func (r *run) releaseStep(step string) {
+	key := r.claimKey(step)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c := r.claims[key]; c.by == r.bd {
@@ -41,9 +41,9 @@ func (r *run) releaseStep(i int) {
 // lookUpStep returns the cached layer of a step, and waits if another build is running the step. After a miss, the caller has the claim.
 func (r *run) lookUpStep(ctx context.Context, i int) (layer string, cached bool, err error) {
 	for {
-		c := r.claimStep(i)
+		c := r.claimStep(r.keys[i])
 		if layer, cached = r.images.StepLayer(r.keys[i]); cached {
-			r.releaseStep(i)
+			r.releaseStep(r.keys[i])
 			if layer != "" {
 				r.closeSandbox() // it lacks the layer
 			}

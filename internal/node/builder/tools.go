@@ -2,6 +2,7 @@ package builder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -35,7 +36,13 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 		return err
 	}
 	layer, cached := r.images.StepLayer(keys[0])
-	if cached && !r.spec.force {
+	var shared sharedTools
+	if !cached || r.spec.force {
+		shared = r.sharedTools(ctx, lacks.Install)
+		defer r.releaseStep(shared.key)
+		layer, cached = shared.lookUp(ctx)
+	}
+	if cached {
 		r.bd.info(stepBase, "CACHED installing "+names+", which the image lacks")
 		r.addLayer(layer)
 		return nil
@@ -44,7 +51,7 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 	layer, err = r.install(ctx, lacks.Install)
 	if err == nil {
 		r.addLayer(layer)
-		return r.images.PutStep(keys[0], layer)
+		return errors.Join(r.images.PutStep(keys[0], layer), shared.put(layer))
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
