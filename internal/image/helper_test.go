@@ -31,6 +31,7 @@ import (
 var (
 	helperDir         = flag.String("helper.dir", "", "build an image in this store and exit")
 	helperSource      = flag.String("helper.source", "", "from this source")
+	helperChurn       = flag.String("helper.churn", "", "instead, pull and evict these images again and again")
 	helperBase        = flag.String("helper.base", "", "instead, compose on this image again and again")
 	helperLayers      = flag.String("helper.layers", "", "with these layers")
 	helperDebootstrap = flag.String("helper.debootstrap", "", "with this debootstrap")
@@ -42,6 +43,9 @@ func runHelper() bool {
 		return false
 	}
 	s, err := New(Config{Dir: *helperDir})
+	if err == nil && *helperChurn != "" {
+		churnForever(s, strings.Split(*helperChurn, ","))
+	}
 	if err == nil && *helperBase != "" {
 		err = composeForever(s, *helperBase, strings.Split(*helperLayers, ","))
 		_, _ = fmt.Fprintln(os.Stdout, "helper:", err)

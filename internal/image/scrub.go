@@ -24,9 +24,7 @@ const (
 // Scrub verifies the images that are due and deletes expired registry layers, until ctx is done. In each round, it passes every damaged
 // image to withdraw.
 func (s *Store) Scrub(ctx context.Context, withdraw func(digest string)) {
-	tick := time.NewTicker(scrubRound)
-	defer tick.Stop()
-	for {
+	for wait := scrubRound; ; wait = min(2*wait, scrubRound) {
 		s.scrubDue(ctx)
 		for _, img := range s.records(ctx) {
 			if img.Damaged {
@@ -38,7 +36,8 @@ func (s *Store) Scrub(ctx context.Context, withdraw func(digest string)) {
 		case <-ctx.Done():
 			return
 		case <-s.suspected:
-		case <-tick.C:
+			wait = time.Second // a warm pool soon releases its image
+		case <-time.After(wait):
 		}
 	}
 }

@@ -30,7 +30,7 @@ func rotateCABeside(t *testing.T, release string) {
 	t.Helper()
 	harness.NeedRoot(t)
 	program := harness.Release(t, release) // a build would starve the cluster, whose certificates last for seconds
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
+	c := upgradedCluster(t, harness.Shape{Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
 	one, away, proxy, old := c.Nodes[0], c.Nodes[1], c.Proxies[0], c.Lab.Machine("old")
 	old.Use(program)
 	c.Join(old, "node")
@@ -63,7 +63,7 @@ func rotateCABeside(t *testing.T, release string) {
 		id, err := auth.OpenIdentity(filepath.Join(one.DataDir(), "identity"))
 		return err == nil && bytes.Count(id.AuthorityPEM(), []byte("BEGIN")) == 1
 	})
-	c.Join(c.Lab.Machine("late"), "node")
+	joinCurrent(t, c, "late", "node")
 	if out, code := c.Server.CLI(t.Context(), "cert", "renew", one.Name); code != 0 || !strings.Contains(out, "authority") {
 		t.Errorf("renew: exit code %d, %s", code, out)
 	}

@@ -156,3 +156,34 @@ func checkBasicLifecycle(t *testing.T, c *harness.Cluster, proxy, node *harness.
 		t.Error(err)
 	}
 }
+
+// upgradeHost restarts a host with the binary under test, and waits for all nodes.
+func upgradeHost(t *testing.T, c *harness.Cluster, m *harness.Machine) {
+	t.Helper()
+	m.Signal(os.Interrupt)
+	m.Use(harness.Binary(t))
+	m.Again()
+	c.Wait(m.Name+" to be back", func(ctx context.Context) bool {
+		all, err := c.Client().ListNodes(ctx)
+		return err == nil && !slices.ContainsFunc(all, func(n client.Node) bool { return n.State != "ready" })
+	})
+}
+
+// joinCurrent adds a host with the binary under test.
+func joinCurrent(t *testing.T, c *harness.Cluster, name, role string) *harness.Machine {
+	t.Helper()
+	m := c.Lab.Machine(name)
+	m.Use(harness.Binary(t))
+	return c.Join(m, role)
+}
+
+// upgradedCluster returns a server, two nodes and a proxy whose upgrade is not finished, so that older nodes can join.
+func upgradedCluster(t *testing.T, s harness.Shape) *harness.Cluster {
+	t.Helper()
+	s.Nodes, s.Program = 1, harness.Release(t, harness.Release04)
+	c := harness.NewCluster(t, s)
+	upgradeHost(t, c, c.Server)
+	c.Nodes, c.Proxies = append(c.Nodes, joinCurrent(t, c, "node2", "node")), append(c.Proxies, joinCurrent(t, c, "proxy1", "proxy"))
+	upgradeHost(t, c, c.Nodes[0])
+	return c
+}

@@ -3,6 +3,7 @@ package hosts_test
 import (
 	"context"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -105,16 +106,25 @@ func TestCheckDowngrade(t *testing.T) {
 		t.Errorf("an unaffected VM is listed:\n%s", out)
 	}
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3.0")
-	hasAll(t, out, code, 0, "affects no object")
+	hasOnlyImageLoss(t, out, code)
 	mustRun(t, m, "network", "create", "peers")
 	id := cliOn(t, m, "sandbox", "rotate-token", cliOn(t, m, "sandbox", "create", "--network", "peers"))
 	mustRun(t, m, "sandbox", "snapshot", id, "--name", "newer")
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.3")
 	hasAll(t, out, code, 6, id+" accepts its first tokens again", id+" may be unreachable", id+" cannot move to another node", "snapshot default newer:default cannot start")
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.4")
-	hasAll(t, out, code, 0, "affects no object")
+	hasOnlyImageLoss(t, out, code)
 	for _, release := range []string{"latest", ""} {
 		out, code = try(t, m, "upgrade", "--check-downgrade", release)
 		hasAll(t, out, code, 2, "must be 0.1")
+	}
+}
+
+// hasOnlyImageLoss checks the list for a new cluster whose objects are not affected.
+func hasOnlyImageLoss(t *testing.T, out string, code int) {
+	t.Helper()
+	hasAll(t, out, code, 6, "cannot fetch its newer images")
+	if regexp.MustCompile(`(?m)^(VM|project|sandbox|snapshot|template|setting) `).MatchString(out) {
+		t.Errorf("an unaffected object is listed:\n%s", out)
 	}
 }

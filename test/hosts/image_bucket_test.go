@@ -52,8 +52,19 @@ func TestImagesInBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	run("", "template", "placement", "newer", "on_demand")
+	set := newImageSet(t, c.Server)
+	for _, name := range []string{"task1", "task2"} {
+		set.build(c, name, "--bare")
+		run("", "template", "placement", name, "on_demand")
+		names = append(names, name)
+	}
 	fillUntilEvicted(t, c, len(names)+1)
 
+	for _, name := range names[len(names)-2:] {
+		run("", "sandbox", "kill", set.start(c, name))
+		run("", "template", "rm", name)
+	}
+	names = names[:len(names)-2]
 	use("created", "created")
 	if err := addFile(t.Context(), c.Client(), "parent", "child"); err != nil {
 		t.Fatal(err)

@@ -77,9 +77,9 @@ func TestImageNames(t *testing.T) {
 	wantVersion("1", 2) // the configuration and the layer
 	r.Push("team/app:dev", registry.Image(t, v1.Config{Env: []string{"VERSION=2"}}, tree))
 	cli("template", "pull", client.ImagePrefix+image)
-	wantVersion("2", 4)
+	wantVersion("2", 3) // the layer is cached
 	cli("template", "rm", client.ImagePrefix+image)
-	wantVersion("2", 6)
+	wantVersion("2", 4)
 	cli("template", "create", "built", "--from", image, "--bare") // builds use the login too
 }
 

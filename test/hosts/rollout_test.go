@@ -238,7 +238,7 @@ func TestRolloutNoticesLostSandbox(t *testing.T) {
 
 // TestRolloutSkipsHosts checks that the plan names each host that cannot be upgraded, and that the others are upgraded.
 func TestRolloutSkipsHosts(t *testing.T) {
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1})
+	c := upgradedCluster(t, harness.Shape{})
 	c.Server.Detach()
 	c.Proxies[0].Detach()
 	c.Nodes[1].Signal(os.Interrupt)

@@ -205,6 +205,7 @@ func storageParts() []part {
 			weight: twoCPUs, timeout: 80 * time.Minute,
 		},
 		{tier: tierFull, paths: []string{"internal/node/volume/nfsserver/ganesha_*"}, tag: "hosts", timeout: hostTimeout},
+		{tier: tierFull, paths: []string{"test/hosts"}, tests: []string{"TestImageSetOnQEMU"}, weight: oneCPU, timeout: hostTimeout},
 		{tier: tierFull, paths: []string{"test/powercut"}, weight: twoCPUs, timeout: 2 * time.Hour},
 	}
 }

@@ -136,6 +136,8 @@ func backupRows(w io.Writer, st *client.Status) {
 	}
 	if st.UpgradePending {
 		command.Row(w, "upgrade", "pending: sandboxes share no memory until you run `cloister upgrade --finish`")
+	} else if st.ImageFormat == 1 {
+		command.Row(w, "upgrade", "pending: pulls and builds hash whole images until you run `cloister upgrade --finish`")
 	}
 	if st.RestorePending {
 		command.Row(w, "restore", "pending: run `cloister restore finish`")

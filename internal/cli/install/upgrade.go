@@ -64,7 +64,7 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, command.RequiredYes)
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
 	healthTimeoutFlag(c, &f.healthTimeout)
-	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint format, which rules out a downgrade to 0.2 or earlier")
+	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint and image formats, which earlier releases cannot fully use")
 	c.Flags().StringVar(&f.downgrade, "check-downgrade", "", "list what a downgrade to this `release` would affect, and exit with code 6 if there is anything")
 	c.MarkFlagsOneRequired("to", "finish", "check-downgrade")
 	c.MarkFlagsMutuallyExclusive("finish", "to", "check-downgrade")
@@ -210,8 +210,8 @@ func (ic commands) finishUpgrade(ctx context.Context) error {
 	if err := upgrade.Finish(ctx, ic.Target.DataDir); err != nil {
 		return err
 	}
-	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat}, func(w io.Writer) {
-		command.Row(w, "the upgrade is finished: new checkpoints share memory")
+	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat, "image_format": types.ImageFormat}, func(w io.Writer) {
+		command.Row(w, "the upgrade is finished: new checkpoints share memory, and pulls hash only new data")
 	})
 }
 

@@ -129,6 +129,7 @@ func (d *downgrade) checkCluster(ctx context.Context) error {
 	all, err := d.api.ListServers(ctx)
 	d.add(3, len(all.Servers) > 1, Loss{Kind: "cluster", Effect: "does not start, because it has several servers"})
 	d.add(3, !st.UpgradePending, Loss{Kind: "cluster", Effect: "cannot read its checkpoints, because the cluster writes a newer format; this rules out the downgrade"})
+	d.add(5, st.ImageFormat >= types.ImageFormat, Loss{Kind: "cluster", Effect: "cannot fetch its newer images from other nodes or the bucket; rebuild their templates afterwards"})
 	d.add(3, st.RestorePending, Loss{Kind: "cluster", Effect: "deletes the snapshots that are newer than the restored backup"})
 	return errors.Join(statusErr, err)
 }

@@ -44,7 +44,7 @@ type Agent struct {
 	pressure             warmpool.Gauge
 	used                 *hostinfo.Meter
 	acked                atomic.Int64              // the last change that the server has acknowledged
-	withdrawals          atomic.Int64              // counts the damaged checkpoints that the node has stopped listing
+	withdrawals          atomic.Int64              // counts the damaged checkpoints and images that the node has stopped listing
 	stopping             atomic.Bool               // this process is shutting down
 	cordoned             atomic.Bool               // the server schedules no new sandboxes on the node
 	serverHonorsProjects atomic.Bool               // the server sends only the data of cfg.Projects
@@ -142,6 +142,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { a.guests.sweepSentries(ctx); return nil })
 	g.Go(func() error { a.saves.Scrub(ctx); return nil })
 	g.Go(func() error { a.watchDamage(ctx); return nil })
+	g.Go(func() error { a.scrubImages(ctx); return nil })
 	g.Go(func() error { a.watchShortage(ctx); return nil })
 	g.Go(func() error { a.RunVolumes(ctx); return nil })
 	g.Go(func() error { return a.watchVolumes(ctx) })

@@ -54,7 +54,7 @@ type images interface {
 	Path(digest string) (string, error)
 	Remove(ctx context.Context, digest string) error
 	List(ctx context.Context) ([]image.Image, error)
-	Recover(ctx context.Context) error
+	imageUpkeep
 	MarkUsed(digest string)
 	LastUse(digest string) (at time.Time, ok bool)
 	transfer.Images

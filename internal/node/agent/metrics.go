@@ -19,6 +19,7 @@ type metrics struct {
 	builds     *prometheus.HistogramVec
 	saves      *prometheus.HistogramVec
 	damaged    prometheus.Counter
+	badImages  prometheus.Counter
 	reconciled prometheus.Gauge
 	reported   prometheus.Gauge
 	sampled    prometheus.Gauge
@@ -50,6 +51,9 @@ func newMetrics() *metrics {
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "cloister_node_damaged_checkpoints_total", Help: "Checkpoints that did not match their checksums.",
 		}),
+		badImages: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "cloister_node_damaged_images_total", Help: "Template images that did not match their checksums.",
+		}),
 		reconciled: success("reconcile"), reported: success("report"), sampled: success("sample"),
 	}
 }
@@ -59,7 +63,7 @@ func (m *metrics) register(reg prometheus.Registerer, other prometheus.Collector
 	if reg == nil {
 		return nil
 	}
-	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.damaged, m.reconciled, m.reported, m.sampled, other} {
+	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.damaged, m.badImages, m.reconciled, m.reported, m.sampled, other} {
 		if err := reg.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}

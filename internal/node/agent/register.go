@@ -101,6 +101,7 @@ func (a *reporter) takeSettings(resp *nodev1.RegisterResponse) {
 	a.guests.egressCA.Store(resp.GetEgressCa())
 	a.serverHonorsProjects.Store(resp.GetHonorsProjects())
 	a.artifacts.SetEpoch(resp.GetEpoch())
+	a.guests.images.SetFormat(resp.GetImageFormat())
 	if a.cfg.RequireKVM != nil {
 		a.cfg.RequireKVM(resp.GetRequireKvm())
 	}

@@ -200,6 +200,7 @@ func (a *reporter) sendReports(ctx context.Context, reg *registration) error {
 // applyResponse applies the instructions in the primary server's response.
 func (a *reporter) applyResponse(resp *nodev1.ReportResponse) {
 	a.guests.incremental.Store(resp.GetCheckpointFormat() >= types.CheckpointFormat)
+	a.guests.images.SetFormat(resp.GetImageFormat())
 	a.setServerEnforces(resp.GetDecides().AsDuration())
 	a.evacuator.observe(resp.GetEvacuation())
 	if a.cordoned.Swap(resp.GetCordoned()) != resp.GetCordoned() {

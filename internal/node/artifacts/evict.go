@@ -112,6 +112,9 @@ func (t *Tracker) Retains(ctx context.Context, digest string) error {
 	if !slices.ContainsFunc(known, func(k journal.Image) bool { return k.Digest == digest && len(k.Templates) > 0 }) {
 		return errdefs.NotFoundf("node %s stores image %.80q for no template", t.cfg.Node, digest)
 	}
-	_, err = t.cfg.Images.Get(ctx, digest)
+	im, err := t.cfg.Images.Get(ctx, digest)
+	if im.Damaged {
+		return errdefs.Conflictf("node %s has a damaged copy of image %s", t.cfg.Node, digest)
+	}
 	return err
 }

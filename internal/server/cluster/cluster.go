@@ -62,6 +62,8 @@ type Cluster struct {
 	Restoring atomic.Bool
 	// Upgraded is set while the cluster may write data that the previous release cannot read.
 	Upgraded atomic.Bool
+	// ImageFormat is the newest format that the cluster's images may have.
+	ImageFormat atomic.Int64
 	// BackupCreatedAt is the time of the backup of a pending restore. It is zero if that is unknown, and is set before requests are served.
 	BackupCreatedAt time.Time
 

@@ -4,6 +4,9 @@ import (
 	"slices"
 
 	"golang.org/x/mod/semver"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // IsOlder reports whether a host's version precedes a release, such as 0.3.0.
@@ -23,4 +26,15 @@ func (f *NodeTable) OlderThan(release string) (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// ImageFormatRelease is the first release that fetches images of types.ImageFormat.
+const ImageFormatRelease = "0.5.0"
+
+// CheckNewHost returns ErrDenied if a new node has a version that cannot use the cluster's images. A join may omit the version.
+func (c *Cluster) CheckNewHost(version string) error {
+	if c.ImageFormat.Load() >= types.ImageFormat && semver.IsValid("v"+version) && IsOlder(version, ImageFormatRelease) {
+		return errdefs.Deniedf("version %.64s cannot fetch this cluster's images: install %s or later on this host", version, ImageFormatRelease)
+	}
+	return nil
 }

@@ -157,6 +157,9 @@ func (ms *Manager) join(ctx context.Context, req *clusterv1.JoinRequest) (*clust
 	if err != nil {
 		return nil, err
 	}
+	if err := ms.cluster.CheckNewHost(ask.Member.Version); err != nil && ask.Member.Role != types.RoleProxy {
+		return nil, err
+	}
 	m := ask.Member.Member()
 	chain, cert, err := ms.admission.sign(req.GetCertificateRequest(), m)
 	if err != nil {

@@ -40,6 +40,9 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
+	if err := ns.checkVersion(&n); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
 	if err := errors.Join(ns.members.AdoptCaller(ctx, n.Name, n.Version), ns.networks.AdoptPrefixes(ctx, n.ID, req.GetNetworkPrefixes())); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
@@ -66,7 +69,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	})
 	return &nodev1.RegisterResponse{
 		Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true,
-		RequireKvm: ns.cluster.Limits.RequireKVM,
+		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: ns.format.images.Load(),
 	}, nil
 }
 
@@ -188,7 +191,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
-		CheckpointFormat: ns.format.current(), Evacuation: ns.evacuationProgress(node),
+		CheckpointFormat: ns.format.current(), ImageFormat: ns.format.images.Load(), Evacuation: ns.evacuationProgress(node),
 	}
 	ns.services.Report(req, resp)
 	ns.addRevocations(req.GetRefusalsVersion(), resp)

@@ -64,3 +64,15 @@ func (s *Store) SetCheckpointFormat(ctx context.Context, format int64) error {
 	_, err := s.counters().put(ctx, "checkpoint-format", format)
 	return err
 }
+
+// ImageFormat returns the newest image format that the cluster may write.
+func (s *Store) ImageFormat(ctx context.Context) (int64, error) {
+	r, err := orNone(s.counters().get(ctx, "image-format"))
+	return max(r.Value, 1), err
+}
+
+// SetImageFormat stores that format.
+func (s *Store) SetImageFormat(ctx context.Context, format int64) error {
+	_, err := s.counters().put(ctx, "image-format", format)
+	return err
+}
