@@ -36,7 +36,7 @@ PYTHON  ?= python3
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m
 
-.PHONY: help up down check test test-integration test-slow test-full quick-setup test-setup suites results build guest sentry console package fmt fmt-check gen lint unit race load load-cluster load-peers load-turns fuzz chaos clean
+.PHONY: help up down check test test-integration test-slow test-full quick-setup test-setup suites results build guest sentry console package fmt fmt-check gen lint unit race load load-cluster load-images load-peers load-turns fuzz chaos clean
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -189,6 +189,9 @@ load: lean ## benchmark the hot paths (root)
 
 load-peers: lean ## compare the time to a first command with other runtimes (root, idle host)
 	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 20m ./test/load/peers
+
+load-images: lean ## compare pulls of a generated image set with containerd; LOAD_FLAGS='ROOT PROJECT DIR...' (root)
+	$(AS_ROOT) test/load/images/compare bin/cloister $(LOAD_FLAGS)
 
 load-turns: build ## compare this version with the oldest release, and a long-running daemon with a new one (root, idle host)
 	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 1x -count=1 -timeout 2h ./test/load/turns -args $(LOAD_FLAGS)
