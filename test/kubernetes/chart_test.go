@@ -106,3 +106,17 @@ func TestChartHasTheReleaseVersion(t *testing.T) {
 		t.Errorf("Chart.yaml does not have version %s", release)
 	}
 }
+
+func TestChartLetsNodesSave(t *testing.T) {
+	for values, grace := range map[string]string{
+		"node.tolerations[0].key=own": "150", "settings.shutdown-deadline=2m30s": "210", "settings.shutdown-deadline=5m,node.settings.shutdown-deadline=0s": "60",
+	} {
+		out := run(t, tool(t, "helm"), "template", chartDir, "--show-only", "templates/node.yaml", "--set", values)
+		node, guard, _ := strings.Cut(out, "kind: PodTemplate")
+		for _, want := range []string{"terminationGracePeriodSeconds: " + grace + "\n", `"karpenter.sh/disrupted"`, `"karpenter.sh/disruption"`} {
+			if !strings.Contains(node, want) || strings.Contains(guard, want) {
+				t.Errorf("%s: want %q in the node's pod, and not in the guard", values, want)
+			}
+		}
+	}
+}

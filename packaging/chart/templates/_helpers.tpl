@@ -74,9 +74,17 @@ securityContext:
 {{- end }}
 {{- if has $role (list "server" "node" "proxy") }}
 {{- $own := get $.Values $role }}
-terminationGracePeriodSeconds: 60
+{{- $grace := 60 }}{{ $tolerations := $own.tolerations | default list }}
+{{- if eq $role "node" }}
+{{- $deadline := get (mergeOverwrite (dict "shutdown-deadline" "90s") ($.Values.settings | default dict) ($own.settings | default dict)) "shutdown-deadline" }}
+{{- $grace = toDate "2006Z07" "1970Z" | mustDateModify (toString $deadline) | unixEpoch | add $grace }}
+{{- range list "karpenter.sh/disrupted" "karpenter.sh/disruption" }}{{/* Karpenter would evict the daemon that drains the node. */}}
+{{- $tolerations = append $tolerations (dict "key" . "operator" "Exists" "effect" "NoSchedule") }}
+{{- end }}
+{{- end }}
+terminationGracePeriodSeconds: {{ $grace }}
 nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") ($own.nodeSelector | default dict) | toJson }}
-tolerations: {{ toJson $own.tolerations }}
+tolerations: {{ toJson $tolerations }}
 priorityClassName: {{ quote $own.priorityClassName }}
 {{- if $own.affinity }}
 affinity: {{ toJson $own.affinity }}
