@@ -55,6 +55,8 @@ type manifest struct {
 	Holder  lockHolder `json:"lock_holder,omitzero"`
 	// OpenFiles are the files in shared directories that the guest was using.
 	OpenFiles []mounts.OpenFile `json:"open_files,omitempty"`
+	// OpenDirs are such directories. A sentry before 0.5 reports none.
+	OpenDirs []mounts.OpenFile `json:"open_dirs,omitempty"`
 	// UnlinkedBytes is how much of the state file is the content of deleted files.
 	UnlinkedBytes int64 `json:"unlinked_bytes,omitempty"`
 	// Omitted locates the memory that a stream omits.
@@ -118,6 +120,10 @@ func writeManifest(dir string, m manifest) error {
 	raw, err := json.Marshal(m)
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", manifestFile, err)
+	}
+	if len(raw) > maxManifest && len(m.OpenDirs) > 0 { // a restore rarely needs them
+		m.OpenDirs = nil
+		return writeManifest(dir, m)
 	}
 	if len(raw) > maxManifest {
 		return errdefs.Invalidf("the sandbox has %d files of shared volumes open, which is too many to save", len(m.OpenFiles))

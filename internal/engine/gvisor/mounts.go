@@ -70,7 +70,11 @@ func (d *mountServer) wait() error {
 
 // serveMounts serves the directories that a guest starts with.
 func (s *startOp) serveMounts() (mountServer, error) {
-	return s.e.serveMounts(s.spec.ID, s.spec.Mounts, mounts.Dir{SavedAt: s.from.SavedAt, StandIn: s.loadOnly}, s.locks)
+	common := mounts.Dir{SavedAt: s.from.SavedAt, StandIn: s.loadOnly}
+	if slices.ContainsFunc(s.substitutes, func(in *substitutes) bool { return len(in.placed) > 0 }) {
+		common.Substitutes = string(s.spec.ID)
+	}
+	return s.e.serveMounts(s.spec.ID, s.spec.Mounts, common, s.locks)
 }
 
 // serveMounts starts a mount server in the guest's cgroup. common has the settings for all directories. The caller closes the returned
@@ -89,6 +93,9 @@ func (e *Engine) serveMounts(id types.SandboxID, list []engine.Mount, common mou
 		common.Path, common.Sub, common.ReadOnly = m.Dir, m.Sub, m.ReadOnly
 		if r.Dirs[i] = common; m.Foreign {
 			r.Dirs[i].Foreign = new(mounts.Owner(m.Owner))
+		}
+		if common.Substitutes != "" {
+			r.Dirs[i].Substitutes += m.Path // two mounts can show the same directory
 		}
 		r.Dirs[i].SavedAt = origin.UnchangedUntil(m.Dir, common.SavedAt)
 		if st, err := os.Stat(m.Dir); errors.Is(err, os.ErrNotExist) || err == nil && !st.IsDir() {

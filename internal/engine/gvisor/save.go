@@ -63,9 +63,10 @@ type saveOp struct {
 	// shared is how much of the files was cloned, not copied, in bytes.
 	shared int64
 	mounts []string // the guest's mount paths
-	// savedAt, holder, unlinked and openFiles are those of the manifest.
+	// savedAt, holder, unlinked, openFiles and openDirs are those of the manifest.
 	unlinked  int64
 	openFiles []mounts.OpenFile
+	openDirs  []mounts.OpenFile
 	savedAt   time.Time
 	holder    lockHolder
 	// writer stores the memory that the sentry has omitted, and table locates it. writer is nil if there is nothing to store.
@@ -217,6 +218,7 @@ func (s *saveOp) capture(ctx context.Context) error {
 	}
 	if len(s.mounts) > 0 {
 		_ = s.e.call(ctx, s.g, mounts.CallOpenFiles, &s.openFiles) // a sentry of 0.2 does not know the call
+		_ = s.e.call(ctx, s.g, mounts.CallOpenDirs, &s.openDirs)   // nor one of 0.4 this one
 	}
 	s.savedAt = time.Now() // a guest that is not frozen may unlock as soon as it is saved
 	if err := s.requestSave(ctx); err != nil || s.writer == nil {
@@ -325,7 +327,7 @@ func (s *saveOp) complete() (engine.Saved, error) {
 	m := manifest{
 		Format: manifestFormat, Engine: engineName, Version: s.g.version(), Arch: runtime.GOARCH, KVM: s.g.rec.KVM,
 		Kind: s.spec.Kind, Limits: s.g.rec.Limits, Hostname: s.g.rec.Hostname, DiskBytes: s.diskBytes, UnlinkedBytes: s.unlinked,
-		Mounts: s.mounts, SavedAt: s.savedAt, Holder: s.holder, OpenFiles: s.openFiles, Files: map[string]savedFile{},
+		Mounts: s.mounts, SavedAt: s.savedAt, Holder: s.holder, OpenFiles: s.openFiles, OpenDirs: s.openDirs, Files: map[string]savedFile{},
 	}
 	saved := engine.Saved{SharedBytes: s.shared}
 	for i, name := range s.names {

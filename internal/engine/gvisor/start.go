@@ -66,6 +66,8 @@ type startOp struct {
 	dirs mountServer // serves the other mounts
 	// locks are the locked files that the mount server inherits.
 	locks []*os.File
+	// substitutes has those of each mount that may need any.
+	substitutes []*substitutes
 	// loadOnly means that the guest never runs, and has stand-ins for its mounts.
 	loadOnly bool
 	// release ends the reservation of node memory for a restore; nil without one.
@@ -86,10 +88,11 @@ func (e *Engine) start(ctx context.Context, spec engine.Spec, loadOnly bool) err
 	if err != nil {
 		return err
 	}
+	defer s.removeSubstitutes()
 	if loadOnly {
 		defer e.cgroups.Boost(spec.ID, engine.GuestStopped)()
 		s.setLoadOnly()
-	} else if err := checkOpenFiles(&s.spec, s.from.OpenFiles); err != nil {
+	} else if err := s.prepareOpenFiles(); err != nil {
 		return err
 	}
 	if err := e.guests.Reserve(spec.ID); err != nil {

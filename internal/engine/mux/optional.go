@@ -95,3 +95,11 @@ func (es *Engines) ReleaseLocks(ctx context.Context, checkpoint string) error {
 	}
 	return errors.Join(errs...)
 }
+
+// OpenFiles implements engine.Reopener for the checkpoints of the main engine.
+func (es *Engines) OpenFiles(checkpoint string, m engine.Mount) ([]engine.OpenFile, error) {
+	if e, ok := es.Main.(engine.Reopener); ok {
+		return e.OpenFiles(checkpoint, m)
+	}
+	return nil, nil
+}

@@ -61,7 +61,14 @@ func Set(f *os.File, identities string) {
 
 // Was reports whether an open file is a copy of the file with an inode number and a birth time in Unix nanoseconds, or 0 if that is unknown.
 func Was(fd int, inode uint64, born int64) bool {
-	for identity := range strings.FieldsSeq(read(pathOf(fd), fileAttr)) {
+	return includes(read(pathOf(fd), fileAttr), inode, born)
+}
+
+// Is reports whether an open file is that file itself, or a copy of it.
+func Is(f *os.File, inode uint64, born int64) bool { return includes(Of(f), inode, born) }
+
+func includes(identities string, inode uint64, born int64) bool {
+	for identity := range strings.FieldsSeq(identities) {
 		number, birth, _ := strings.Cut(identity, ":")
 		if number == strconv.FormatUint(inode, 10) && (born == 0 || birth == "0" || birth == strconv.FormatInt(born, 10)) {
 			return true

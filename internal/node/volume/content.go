@@ -132,6 +132,7 @@ type request struct {
 	// name is relative to the root; "." is the root itself.
 	name     string
 	partials *partials
+	retainer *retainer
 	// foreign means that users of the host own the files. The request then sets no owner, and no setuid or setgid bit.
 	foreign bool
 }
@@ -152,7 +153,7 @@ func (k *Manager) open(w http.ResponseWriter, r *http.Request, do func(*request)
 		r = r.Clone(r.Context())
 		r.Body = body
 	}
-	q := &request{w: w, r: r, query: r.URL.Query(), partials: k.newPartials(id), foreign: source.Foreign}
+	q := &request{w: w, r: r, query: r.URL.Query(), partials: k.newPartials(id), retainer: &retainer{cfg: &k.cfg, source: source}, foreign: source.Foreign}
 	defer q.partials.close()
 	text := q.query.Get("path")
 	if strings.ContainsRune(text, 0) {
@@ -370,6 +371,7 @@ func (q *request) write() (err error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+	q.retainer.beforeRemoval(q.root, q.name)
 	if err := cmp.Or(q.root.Rename(part, q.name), flushDir(q.root, path.Dir(q.name))); err != nil {
 		return err
 	}
@@ -387,6 +389,7 @@ func (q *request) remove() error {
 	if _, err := q.root.Lstat(q.name); err != nil {
 		return err
 	}
+	q.retainer.beforeRemoval(q.root, q.name)
 	if err := q.root.RemoveAll(q.name); err != nil {
 		return err
 	}

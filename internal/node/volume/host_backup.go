@@ -132,8 +132,10 @@ func (k *Manager) copyVolume(ctx context.Context, from, to string, needsOrigin b
 	if sized {
 		part, err = diskFile, errors.Join(flushTree(files), os.Mkdir(filepath.Join(to, filesDir), openMode))
 	}
-	if err == nil {
-		err = runTool(ctx, "cp", "-a", "--reflink=auto", "--sparse=auto", "--", filepath.Join(from, part), to)
+	for _, name := range []string{part, retainedDir} {
+		if err == nil && exists(filepath.Join(from, name)) {
+			err = runTool(ctx, "cp", "-a", "--reflink=auto", "--sparse=auto", "--", filepath.Join(from, name), to)
+		}
 	}
 	if err == nil && !sized { // a disk retains the identities of its files
 		if origin.Unmark(filepath.Join(to, filesDir)); needsOrigin {

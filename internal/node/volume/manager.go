@@ -204,7 +204,7 @@ func (k *Manager) remove(ctx context.Context, req *agentv1.RemoveVolumeRequest) 
 	if err != nil {
 		return err
 	}
-	return errors.Join(ignoreGone(os.Remove(k.recordFile(id))), ignoreGone(os.Remove(k.labelFile(id))))
+	return errors.Join(ignoreGone(os.Remove(k.recordFile(id))), ignoreGone(os.Remove(k.labelFile(id))), os.RemoveAll(k.retainedPath(nil, id)))
 }
 
 func ignoreGone(err error) error {

@@ -18,6 +18,8 @@ import (
 // Source is where a directory of a volume is on the host: at Sub below Dir. Guests may control Sub, so open it with package beneath.
 type Source struct {
 	Dir, Sub string
+	// Retained is the directory for engine.Mount.Retained.
+	Retained string
 	// Foreign means that the volume is a host directory. Only such a volume is ReadOnly, or HasOwner: a UID and GID to show in sandboxes.
 	Foreign, ReadOnly, HasOwner bool
 	UID, GID                    uint32
@@ -35,7 +37,7 @@ func (k *Manager) Source(ctx context.Context, id types.VolumeID, subPath string,
 	} else if err == nil {
 		s.Dir, err = k.Files(ctx, id)
 	}
-	if err != nil || subPath == "" {
+	if s.Retained = k.retainedPath(d, id); err != nil || subPath == "" {
 		return s, err
 	}
 	for name := range strings.SplitSeq(subPath, "/") {
@@ -51,6 +53,17 @@ func (k *Manager) Source(ctx context.Context, id types.VolumeID, subPath string,
 		return s, errNotOpened("subpath "+subPath, err)
 	}
 	return s, dir.Close()
+}
+
+// SubOf returns the Sub of a Source without attaching the volume, which could take it from another node.
+func (k *Manager) SubOf(id types.VolumeID, subPath string) (string, error) {
+	var s Source
+	d, err := k.recordedDriver(id)
+	if host, ok := d.(*hostDriver); ok {
+		s, _, err = host.locate()
+	}
+	subPath, invalid := types.CleanSubPath(subPath)
+	return path.Join(s.Sub, subPath), errors.Join(err, invalid)
 }
 
 // mkdir creates a directory in the source as an upload would, unless the name exists.

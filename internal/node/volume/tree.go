@@ -53,6 +53,9 @@ func (q *request) sendTree() error {
 	if err == nil {
 		err = backup.Walk(q.r.Context(), top, s.add)
 	}
+	if err == nil && s.exact {
+		err = s.addRetained(q.retainer.source.Retained)
+	}
 	if err == nil {
 		err = s.to.Close()
 	}
@@ -180,6 +183,7 @@ type treeReceiver struct {
 	// base is where root is in the volume.
 	base     string
 	partials *partials
+	retainer *retainer
 	// foreign is as in request.
 	foreign bool
 }
@@ -200,7 +204,7 @@ func (q *request) receiveTree() error {
 		return err
 	}
 	defer func() { _ = top.Close() }() // only used for lookups
-	t := &treeReceiver{root: top, buf: make([]byte, 128<<10), base: q.name, partials: q.partials, foreign: q.foreign}
+	t := &treeReceiver{root: top, buf: make([]byte, 128<<10), base: q.name, partials: q.partials, retainer: q.retainer, foreign: q.foreign}
 	if info, err := top.Stat("."); err != nil {
 		return err
 	} else if !exact {
@@ -274,6 +278,8 @@ func (t *treeReceiver) take(h *tar.Header, from io.Reader) error {
 		return errors.Join(t.removeExisting(h.Name), t.root.Link(strings.TrimPrefix(path.Clean("/"+h.Linkname), "/"), h.Name))
 	case tar.TypeReg:
 		return t.file(h, from)
+	case typeRetained:
+		return t.takeRetained(h, from)
 	}
 	return nil
 }
@@ -311,6 +317,7 @@ func (t *treeReceiver) dir(h *tar.Header) error {
 
 // removeExisting removes a file or link that is about to be replaced.
 func (t *treeReceiver) removeExisting(name string) error {
+	t.retainer.beforeRemoval(t.root, name)
 	err := t.root.Remove(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -360,6 +367,7 @@ func (t *treeReceiver) file(h *tar.Header, from io.Reader) error {
 		err = t.root.Chtimes(part, h.ModTime, h.ModTime)
 	}
 	if err == nil {
+		t.retainer.beforeRemoval(t.root, h.Name)
 		err = t.root.Rename(part, h.Name)
 	}
 	if err != nil {

@@ -31,6 +31,7 @@ const (
 	CallMount       = "Guest.Mount"
 	CallList        = "Guest.List"
 	CallOpenFiles   = "Guest.OpenFiles"
+	CallOpenDirs    = "Guest.OpenDirs"
 	CallUnlinked    = "Guest.Unlinked"
 	CallPrepareHome = "Guest.PrepareHome"
 	CallChown       = "Guest.Chown"

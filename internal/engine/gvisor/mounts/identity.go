@@ -42,6 +42,17 @@ func (g *Guest) OpenFiles(_ *struct{}, out *[]OpenFile) error {
 	})
 }
 
+// OpenDirs lists the directories in use in shared mounts, without their identities.
+func (g *Guest) OpenDirs(_ *struct{}, out *[]OpenFile) error {
+	return g.eachMount(func(_ *tree, fs *vfs.Filesystem) {
+		rootOf(fs).walk("", func(name string, d dentry) {
+			if name != "" && isShared(fs) && private.GoferMode.Of(d.inode()).Load()&unix.S_IFMT == unix.S_IFDIR {
+				*out = append(*out, OpenFile{Mount: mountedAt(fs), Name: name})
+			}
+		})
+	})
+}
+
 // Replaced reports whether another file has the name now in dir, the mount's directory on the host. A missing file is not
 // replaced: gVisor's restore reports that.
 func (f OpenFile) Replaced(dir string) (bool, error) {

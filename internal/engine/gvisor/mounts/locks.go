@@ -78,6 +78,8 @@ type lockTable struct {
 	openFiles int // descriptor of /proc/self/fd
 	// changed reports whether the directory of a connection has changed since the guest's checkpoint.
 	changed map[*lisafs.Connection]func() bool
+	// substitutes has the inode of each substitute that the guest has looked up.
+	substitutes sync.Map
 
 	mu    sync.Mutex
 	files map[inode]*lockedFile

@@ -27,6 +27,8 @@ type Dir struct {
 	Foreign *Owner `json:"foreign,omitempty"`
 	// SavedAt is when the guest was saved, if it is restored from a checkpoint.
 	SavedAt time.Time `json:"saved_at,omitzero"`
+	// Substitutes is the token for SubstituteName, if the directory has any.
+	Substitutes string `json:"substitutes,omitempty"`
 	// StandIn makes the server only pretend that files exist. It is set for all directories of a server, or for none.
 	StandIn bool `json:"stand_in,omitempty"`
 }

@@ -41,7 +41,7 @@ func (t *lockTable) watch(c *lisafs.Connection, dir string, saved time.Time) {
 // checkReclaim accepts a lock that was held without interruption. Any other lock was free for some time, and may guard any file of the directory:
 // it is valid only if nothing there has changed.
 func (t *lockTable) checkReclaim(c *lisafs.Connection, f *lockedFile) error {
-	if !f.inherited && t.changed[c]() {
+	if !f.inherited && !t.isSubstitute(f.fd) && t.changed[c]() {
 		return errChanged
 	}
 	return nil

@@ -82,7 +82,7 @@ func (o *assignment) serve(fds []int, locks *lockTable) (*lisafs.Server, error) 
 		installStandIn(s)
 	}
 	locks.inherit(fds[len(o.Dirs):][:o.Locks])
-	foreign := foreignDirs{}
+	foreign, tokens := foreignDirs{}, map[*lisafs.Connection]string{}
 	for i, d := range o.Dirs {
 		c, err := connect(s, fds[i], mountPoint(i), d.ReadOnly)
 		if err != nil {
@@ -92,6 +92,12 @@ func (o *assignment) serve(fds []int, locks *lockTable) (*lisafs.Server, error) 
 		if d.Foreign != nil {
 			foreign[c] = *d.Foreign
 		}
+		if d.Substitutes != "" {
+			tokens[c] = d.Substitutes
+		}
+	}
+	if len(tokens) > 0 {
+		installSubstitutes(s, tokens, locks)
 	}
 	if len(foreign) > 0 {
 		foreign.install(s)

@@ -1,0 +1,43 @@
+package volume
+
+import (
+	"archive/tar"
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/cloister-dev/cloister/internal/lib/durable"
+)
+
+// typeRetained marks the entries of an exact copy that belong in the directory of retained files. Releases before 0.5 skip them.
+const typeRetained = 'R'
+
+// addRetained sends the lists and the copies in a directory of retained files.
+func (s *treeSender) addRetained(dir string) error {
+	return ignoreGone(Source{Dir: dir}.inRoot(func(root *os.Root) error {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if info, gone := e.Info(); err == nil && gone == nil && !strings.HasPrefix(e.Name(), ".") {
+				err = ignoreGone(s.file(root, e.Name(), &tar.Header{
+					Typeflag: typeRetained, Name: e.Name(), Mode: int64(info.Mode().Perm()), Uid: int(statOf(info).Uid), Gid: int(statOf(info).Gid),
+					Format: tar.FormatPAX, PAXRecords: map[string]string{},
+				}))
+			}
+		}
+		return err
+	}))
+}
+
+// takeRetained stores an entry of addRetained. It skips one in a user's upload.
+func (t *treeReceiver) takeRetained(h *tar.Header, from io.Reader) error {
+	if t.newOwner != nil {
+		return nil
+	}
+	dir := t.retainer.source.Retained
+	return cmp.Or(os.MkdirAll(dir, 0o700), durable.Replace(filepath.Join(dir, filepath.Base(h.Name)), 0o600, func(f *os.File) error {
+		return errors.Join(t.contents(f, h, from), t.give(f, h))
+	}))
+}
