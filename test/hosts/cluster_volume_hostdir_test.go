@@ -97,7 +97,8 @@ func (c *hostDirs) openFileInSubPath(t *testing.T) {
 	}
 	c.run(t, "sandbox", "pause", box)
 	c.run(t, "volume", "cp", "/bin/true", "managed:/jobs/1/file")
-	c.fails(t, "was replaced", "sandbox", "resume", box)
+	c.run(t, "sandbox", "resume", box)
+	c.run(t, "sandbox", "pause", box)
 	c.run(t, "sandbox", "resume", "--cold", box)
 	c.want(t, box, "echo /out/* /more/*", "/out/file /more/*")
 	c.run(t, "sandbox", "kill", box)

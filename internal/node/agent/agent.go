@@ -114,6 +114,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	if len(cfg.TokenSecret) > 0 {
 		a.guests.secret.Store(&cfg.TokenSecret)
 	}
+	rg.checkpointsChanged = a.guests.syncOpenFiles
 	a.pools = newPools(rg, a.guests)
 	a.saver = &saver{registry: rg, guests: a.guests, pools: a.pools}
 	a.mover = &mover{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools, saver: a.saver, memberOf: d.MemberOf}

@@ -14,6 +14,11 @@ import (
 // BackUpVolumes calls first, and then copies the volumes in the node's own directory to dir. Sandboxes that write to a volume are frozen
 // during its copy. Paused and recoverable sandboxes with volumes cannot resume until it returns, so their volumes match what first has seen of them.
 func (a *Agent) BackUpVolumes(ctx context.Context, dir string, first func() error) error {
+	if !a.evacuating() { // otherwise the saves come first anyway
+		var done func()
+		ctx, done = a.evacuator.preemptible(ctx)
+		defer done()
+	}
 	var paused []*instance
 	needsOrigin := map[types.VolumeID]bool{}
 	for _, in := range a.instances() {

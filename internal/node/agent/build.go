@@ -27,7 +27,13 @@ const (
 // buildHost implements builder.Host.
 type buildHost struct{ *Agent }
 
-func (h buildHost) Go(work func(context.Context)) bool { return h.tasks.run(work) }
+func (h buildHost) Go(work func(context.Context)) bool {
+	return h.tasks.run(func(ctx context.Context) {
+		ctx, done := h.evacuator.preemptible(ctx)
+		defer done()
+		work(ctx)
+	})
+}
 
 func (h buildHost) Released() { h.wakeReconciler() }
 

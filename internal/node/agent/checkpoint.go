@@ -32,6 +32,9 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 	if err != nil {
 		return checkpoint.Manifest{}, err
 	}
+	if spec.Kind == engine.SaveMemory {
+		defer sv.guests.protectOpenFiles(ctx, in, id)()
+	}
 	spec.Dir, spec.Incremental = st.Dir(), sv.guests.incremental.Load()
 	saved, err := sv.guests.save(ctx, in.id, spec)
 	sv.guests.stayFrozen(ctx, in)

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"runtime"
@@ -91,6 +92,10 @@ type Config struct {
 	MemoryPressure func() bool
 	// DiskPressure returns why the node rejects new sandboxes for lack of disk space, or "" if it has enough. Default: always "".
 	DiskPressure func() string
+	// FreeDisk returns the node's free disk space in bytes, including its reserve. Default: unlimited.
+	FreeDisk func() int64
+	// RebootReason explains the sandboxes that the last reboot has lost. Default: the host had no clean shutdown.
+	RebootReason string
 	// Levels returns how much disk space and memory is free. Below a floor, the node stops the sandboxes that take more. It may be nil.
 	Levels func() (disk, memory pressure.Level)
 	// Problems returns the known problems of the host, without blocking. It may be nil.
@@ -181,6 +186,9 @@ func withDefaults(c Config) Config {
 	}
 	if c.DiskPressure == nil {
 		c.DiskPressure = func() string { return "" }
+	}
+	if c.FreeDisk == nil {
+		c.FreeDisk = func() int64 { return math.MaxInt64 }
 	}
 	if c.MemoryPressure == nil {
 		c.MemoryPressure = warmpool.MemoryPressure

@@ -15,7 +15,7 @@
 //     recovery points (point_save.go). A sandbox whose guest is dead returns to its point (point_return.go).
 //   - mover moves sandboxes between nodes (depart.go, receive.go, arrive.go, live_move.go).
 //   - creator claims a warm sandbox or starts a new one (create.go). Package builder gets its sandboxes through build.go.
-//   - evacuator saves everything before the host shuts down or disappears (evacuate.go).
+//   - evacuator saves everything before the host shuts down or disappears (evacuate.go), in the order that package saveplan decides.
 //   - Agent serves the server's commands, recovers after a restart and reports. The loop in run.go executes the timed actions that
 //     package reconcile, a pure function, plans.
 //

@@ -1,11 +1,8 @@
 package agent
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -49,6 +46,8 @@ type evacuator struct {
 	// progress is from the server's last response. reported, of capacity 1, is signaled with each response.
 	progress atomic.Pointer[nodev1.EvacuationProgress]
 	reported chan struct{}
+	// work has a pointer to the cancel function of each preemptible context.
+	work sync.Map
 }
 
 func (rg *registry) evacuating() bool {
@@ -65,8 +64,17 @@ func (rg *registry) checkNotEvacuating() error {
 
 func (ev *evacuator) enter(phase agentv1.Evacuation) {
 	ev.evacuation.Store(int32(phase))
+	ev.preempt()
 	ev.wakeReporters()
 	ev.wakeReconciler()
+}
+
+// resumeWork ends an evacuation.
+func (ev *evacuator) resumeWork() {
+	ev.enter(agentv1.Evacuation_EVACUATION_UNSPECIFIED)
+	if ev.vms != nil {
+		ev.vms.Continue()
+	}
 }
 
 // observe takes the progress from a server's response.
@@ -102,17 +110,15 @@ func (a *Agent) Evacuate(ctx context.Context, req *agentv1.EvacuateRequest) (*ag
 	if req.GetCancel() {
 		_, done := ev.begin(ctx, errdefs.Conflictf("the evacuation was canceled"))
 		defer done()
-		ev.enter(agentv1.Evacuation_EVACUATION_UNSPECIFIED)
-		if ev.vms != nil {
-			ev.vms.Continue()
-		}
+		ev.resumeWork()
 		return &agentv1.EvacuateResponse{Load: a.Load()}, nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	ctx, done := ev.begin(ctx, errdefs.Conflictf("another evacuation has started"))
 	defer done()
-	return ev.leave(ctx, types.CauseEvacuation, limit), nil
+	resp, _ := ev.leave(ctx, types.CauseEvacuation, limit)
+	return resp, nil
 }
 
 // SaveForShutdown saves everything before the host shuts down, by the deadline of ctx, and leaves no guest. If the host may not return, it also
@@ -122,25 +128,26 @@ func (a *Agent) SaveForShutdown(ctx context.Context, returns bool) {
 	ev, startedAt := a.evacuator, time.Now()
 	ctx, done := ev.begin(ctx, errdefs.Unavailablef("the host is shutting down"))
 	defer done()
+	var saved Saved
 	if returns {
 		if !ev.evacuating() {
 			ev.enter(agentv1.Evacuation_EVACUATION_REBOOTING)
 		}
-		ev.saveAll(ctx, cause)
+		saved = ev.saveAll(ctx, cause)
 	} else {
-		ev.leave(ctx, cause, serverSilence)
+		_, saved = ev.leave(ctx, cause, serverSilence)
 	}
 	a.stopping.Store(true)
 	lost := ev.stopRest(context.WithoutCancel(ctx))
 	a.log.InfoContext(ctx, "sandboxes saved for the shutdown of the host", slog.Int("paused", a.journal.Totals().Paused), slog.Int("not_saved", lost),
-		slog.Duration("after", time.Since(startedAt)))
+		slog.Int("files_only", saved.FilesOnly), slog.Duration("after", time.Since(startedAt)))
 }
 
 // leave saves everything, and waits until the server has stored it elsewhere or has not responded for the given time.
-func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.Duration) *agentv1.EvacuateResponse {
+func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.Duration) (*agentv1.EvacuateResponse, Saved) {
 	ev.enter(agentv1.Evacuation_EVACUATION_LEAVING)
 	before := ev.sandboxes()
-	stopped := ev.saveAll(ctx, cause)
+	saved := ev.saveAll(ctx, cause)
 	resp, pending := ev.result(before)
 	for heard := time.Now(); pending && time.Since(heard) < silence && ctx.Err() == nil; {
 		ev.wakeReporters()
@@ -152,13 +159,13 @@ func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.
 		}
 		resp, pending = ev.result(before)
 	}
-	for _, id := range stopped {
+	for _, id := range saved.VMs {
 		resp.VmIds = append(resp.VmIds, string(id))
 	}
 	if !pending && len(resp.GetRemaining()) == 0 {
 		ev.enter(agentv1.Evacuation_EVACUATION_COMPLETE)
 	}
-	return resp
+	return resp, saved
 }
 
 // sandboxes returns the instances that belong to users.
@@ -203,107 +210,34 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 	return resp, pending
 }
 
-// saveAll pauses the running sandboxes and shuts down the VMs, until ctx is done. It returns the VMs.
-func (ev *evacuator) saveAll(ctx context.Context, cause types.Cause) (stopped []types.VMID) {
-	var machines sync.WaitGroup
-	if ev.vms != nil {
-		machines.Go(func() { stopped = ev.vms.Interrupt(ctx) })
-	}
-	all := ev.instances()
-	size := make(map[*instance]int64, len(all))
-	for _, in := range all {
-		size[in] = in.usedBytes()
-	}
-	slices.SortFunc(all, func(a, b *instance) int { return cmp.Compare(size[a], size[b]) }) // the most sandboxes before the deadline
-	var g errgroup.Group
-	g.SetLimit(max(4, runtime.GOMAXPROCS(0)))
-	for _, in := range all {
-		g.Go(func() error {
-			for !ev.saveOne(ctx, in, cause) && retry.Wait(ctx, evacuationPoll) { // the condition does the work
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // each failure is in its sandbox's log
-	machines.Wait()
-	return stopped
-}
-
-// saveOne pauses a sandbox and removes its guest. It reports false if the sandbox is in a transition, after which it may run.
-func (ev *evacuator) saveOne(ctx context.Context, in *instance, cause types.Cause) (settled bool) {
-	if ctx.Err() != nil || in.lock(ctx) != nil {
-		return true
-	}
-	defer ev.release(in)
-	switch r := in.record(); {
-	case !ev.has(in) || r.BuildID != "":
-	case r.Warm:
-		ev.pools.forgetWarm(in)
-		ev.retryLater(ctx, in, ev.guests.clear(ctx, in))
-	case r.State == types.StateRunning && in.alive():
-		ev.interrupt(ctx, in, cause)
-	case r.State == types.StatePausing, r.State == types.StateResuming, isLiveMove(&r):
-		return false
-	}
-	if in.record().State == types.StatePaused {
-		ev.retryLater(ctx, in, ev.saver.cleanUpGuest(ctx, in))
-	}
-	return true
-}
-
-// interrupt pauses a sandbox so that the server resumes it later. If its memory cannot be saved, it saves the files.
-//
-// Preconditions: the caller holds in.op.
-func (ev *evacuator) interrupt(ctx context.Context, in *instance, cause types.Cause) {
-	reason := "its node was evacuated"
-	if cause == types.CauseShutdown {
-		reason = "its host was shut down"
-	}
-	defer context.AfterFunc(ctx, func() { in.interrupt(errdefs.Unavailablef("no time was left: %v", context.Cause(ctx))) })()
-	for _, kind := range slices.Compact([]types.CheckpointKind{in.record().Engine.BestCheckpoint(), types.CheckpointFiles}) {
-		r := in.record()
-		if r.State != types.StateRunning || !in.alive() || ctx.Err() != nil {
-			return
-		}
-		err := ev.saver.pause(ctx, in, kind, cause, reason)
-		if err == nil {
-			return
-		}
-		reason = fmt.Sprintf("%s; only its files were saved: %.*s", reason, maxReasonBytes, err.Error())
-	}
-}
-
 // stopRest stops the guests that were not saved, because a frozen one would ignore SIGTERM and delay the shutdown. It returns how many
 // sandboxes lost their guest.
 func (ev *evacuator) stopRest(ctx context.Context) (lost int) {
 	ctx, cancel := context.WithTimeout(ctx, serverSilence)
 	defer cancel()
+	var g errgroup.Group
+	g.SetLimit(recoverConcurrency)
 	for _, in := range ev.sandboxes() {
-		if r := in.record(); r.Inactive() && !in.needsCleanup() || in.lock(ctx) != nil {
-			continue
-		}
-		var err error
-		switch r := in.record(); {
-		case r.State == types.StateRunning:
+		if in.record().State == types.StateRunning {
 			lost++
-			err = ev.guests.markLost(ctx, in, "its host was shut down before the sandbox could be saved")
-		case !r.State.Ended():
-			err = ev.saver.stopGuest(ctx, in) // the next process finds the guest gone
 		}
-		ev.retryLater(ctx, in, err)
-		ev.release(in)
+		g.Go(func() error { ev.stopUnsaved(ctx, in); return nil })
 	}
+	_ = g.Wait() // each failure is logged
 	return lost
 }
 
-// usedBytes returns the memory and disk usage of the latest sample, or 0 if there is none.
-func (in *instance) usedBytes() int64 {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	s := &in.samples
-	if len(s.points) == 0 {
-		return 0
+func (ev *evacuator) stopUnsaved(ctx context.Context, in *instance) {
+	if r := in.record(); r.Inactive() && !in.needsCleanup() || in.lock(ctx) != nil {
+		return
 	}
-	p := s.points[(s.oldest+len(s.points)-1)%len(s.points)]
-	return p.memory + p.disk
+	var err error
+	switch r := in.record(); {
+	case r.State == types.StateRunning:
+		err = ev.guests.markLost(ctx, in, "its host was shut down before the sandbox could be saved")
+	case !r.State.Ended():
+		err = ev.saver.stopGuest(ctx, in) // the next process finds the guest gone
+	}
+	ev.retryLater(ctx, in, err)
+	ev.release(in)
 }

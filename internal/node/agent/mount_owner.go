@@ -35,7 +35,7 @@ func (gs *guests) mountFor(ctx context.Context, r *journal.Record, v types.Volum
 	if err == nil && s.Foreign && !s.HasOwner {
 		owner, err = gs.users.lookUp(ctx, gs.images, imageUser{r.ImageDigest, cmp.Or(r.Guest.User, "user")})
 	}
-	return engine.Mount{Dir: s.Dir, Sub: s.Sub, Path: v.Path, ReadOnly: v.ReadOnly || s.ReadOnly, Shared: v.Shared, Foreign: s.Foreign, Owner: owner}, err
+	return engine.Mount{Dir: s.Dir, Sub: s.Sub, Path: v.Path, ReadOnly: v.ReadOnly || s.ReadOnly, Shared: v.Shared, Foreign: s.Foreign, Owner: owner, Retained: s.Retained}, err
 }
 
 func (u *imageUsers) lookUp(ctx context.Context, store images, who imageUser) (engine.Owner, error) {

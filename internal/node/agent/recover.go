@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,10 @@ func (a *Agent) Recover(ctx context.Context) error {
 		guest := unknown[recs[i].ID]
 		delete(unknown, recs[i].ID)
 		in := a.loadRecord(&recs[i])
-		g.Go(func() error { return a.recoverOne(gctx, in, guest.Running) })
+		g.Go(func() error {
+			defer a.guests.syncOpenFiles(in) // releases before 0.5 list none
+			return a.recoverOne(gctx, in, guest.Running)
+		})
 	}
 	for id := range unknown {
 		g.Go(func() error {
@@ -107,7 +111,7 @@ func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) erro
 	defer a.release(in)
 	gone := "the sandbox's process exited while its node was stopped or restarting"
 	if boot := in.record().Clock.Boot; boot != "" && boot != a.clock.boot {
-		gone = "its host restarted without a clean shutdown"
+		gone = cmp.Or(a.cfg.RebootReason, "its host restarted without a clean shutdown")
 	}
 	if err := a.recoverExpiry(ctx, in); err != nil {
 		a.log.WarnContext(ctx, "sandbox timeout not adjusted", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))

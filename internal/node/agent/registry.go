@@ -14,6 +14,9 @@ import (
 
 // registry holds the node's sandboxes and the dependencies that all components share.
 type registry struct {
+	// checkpointsChanged is called when a sandbox has gained or lost a checkpoint other than by a save. It must not block.
+	checkpointsChanged func(*instance)
+
 	cfg     Config
 	node    types.NodeID
 	log     *slog.Logger
@@ -103,6 +106,9 @@ func (rg *registry) put(ctx context.Context, in *instance, r journal.Record, cha
 	in.set(&r)
 	if !r.Owns(old.RecoveryPoint.Checkpoint) {
 		rg.dropLater(old.RecoveryPoint.Checkpoint)
+	}
+	if old.RecoveryPoint.Checkpoint != r.RecoveryPoint.Checkpoint || old.State != r.State && (r.Gone() || old.State == types.StateMigrating) {
+		rg.checkpointsChanged(in)
 	}
 	rg.wakeReconciler()
 	if len(changes) > 0 {

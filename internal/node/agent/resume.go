@@ -188,7 +188,7 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	if err := sv.checkMemory(); err != nil && r.AwaitsMemory() {
 		return err
 	}
-	return sv.pools.withCapacity(ctx, r.Resources, func() error {
+	return sv.pools.withCapacity(ctx, r.NeededToResume(), func() error {
 		return sv.apply(ctx, in, r, transition{to: types.StateResuming, within: in.saveTimeout(sv.cfg.CreateTimeout)})
 	})
 }
@@ -207,7 +207,10 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 		return errdefs.Unavailablef("sandbox %s exited during startup", in.id)
 	}
 	at := now()
-	if r.Checkpoint != "" {
+	spent := ""
+	if sv.returnsReserve(&r) {
+		spent = r.Checkpoint
+	} else if r.Checkpoint != "" {
 		r.RecoveryPoint, r.NeedsPoint = r.PausePoint(), false
 		if change == "rolled_back" {
 			r.RecoveryPoint.At = at
@@ -219,6 +222,7 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 	if err := sv.apply(ctx, in, r, transition{to: types.StateRunning, at: at, event: change, line: changeMessages[change]}); err != nil {
 		return err
 	}
+	sv.dropLater(spent)
 	in.resetBackoff()
 	in.setExpireNow(false)
 	in.restartPoints(at)

@@ -72,11 +72,21 @@ func (t *tx) insert(ctx context.Context, r *Record) error {
 	return nil
 }
 
+// NeededToResume returns the free capacity that a paused sandbox needs. An interrupted one needs no disk capacity: it was admitted before, and
+// its own checkpoint may have lowered the capacity since.
+func (r *Record) NeededToResume() types.Resources {
+	need := r.Resources
+	if r.Interrupted {
+		need.DiskBytes = 0
+	}
+	return need
+}
+
 // shortfall describes the resources that are missing for a request, or returns "" if it fits.
 func (l *Totals) shortfall(request types.Resources, limit int) string {
 	var why []string
 	lack := func(what string, request, used, capacity int64, show func(int64) string) {
-		if request > capacity-used {
+		if request > max(0, capacity-used) {
 			why = append(why, fmt.Sprintf("%s: %s requested, %s of %s free (setting overcommit-%s)",
 				what, show(request), show(max(0, capacity-used)), show(capacity), strings.ToLower(what)))
 		}
@@ -85,6 +95,9 @@ func (l *Totals) shortfall(request types.Resources, limit int) string {
 	lack("memory", request.MemoryBytes, used.MemoryBytes, l.Capacity.MemoryBytes, types.FormatBytes)
 	lack("CPU", request.MilliCPU, used.MilliCPU, l.Capacity.MilliCPU, showCores)
 	lack("disk", request.DiskBytes, used.DiskBytes, l.Capacity.DiskBytes, types.FormatBytes)
+	if request.DiskBytes > l.Capacity.DiskBytes {
+		why = append(why, "only the space above reserved-disk counts: free disk space, or lower that setting")
+	}
 	if limit > 0 && l.Allocated.Sandboxes >= limit {
 		why = append(why, fmt.Sprintf("sandboxes: %d of at most %d exist (setting max-sandboxes)", l.Allocated.Sandboxes, limit))
 	}

@@ -36,6 +36,8 @@ type Record struct {
 	Guarded bool `json:"guarded,omitempty"`
 	// NeedsPoint means that a live move has left the sandbox's recovery point behind, so the node saves another.
 	NeedsPoint bool `json:"needs_point,omitempty"`
+	// Expendable is a checkpoint from a shutdown that has replaced no recovery point. On a full disk, it does not become one.
+	Expendable string `json:"expendable,omitempty"`
 	// GuestLost means that a received sandbox comes from its recovery point, and gets its Ending once it arrives.
 	GuestLost bool `json:"guest_lost,omitempty"`
 	// PauseAgain is the kind of the pause to which a sandbox returns that runs only for its restart.

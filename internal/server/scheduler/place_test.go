@@ -100,7 +100,11 @@ func TestPlaceRejectionReasons(t *testing.T) {
 		},
 		{
 			"disk", func(n *Node) { n.Capacity.DiskBytes = 0 }, nil,
-			"node a is too small: needs 1024 MiB of disk, 0 of 0 free", true,
+			"node a is too small: needs 1024 MiB of disk, 0 of 0 free; free disk space, lower reserved-disk, or raise overcommit-disk", true,
+		},
+		{
+			"started on a full disk", func(n *Node) { n.Capacity.DiskBytes, n.DiskPressure = 0, "1MiB free" }, nil,
+			"node a has disk pressure: 1MiB free; free disk space, or lower reserved-disk", false,
 		},
 		{"image", func(n *Node) { n.Images = nil }, nil, "node a does not have the template", false},
 		{"busy", func(n *Node) { n.Creating = 64 }, nil, "node a is busy: 64 sandboxes being created (setting scheduler-max-creating)", false},

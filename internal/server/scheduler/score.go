@@ -38,7 +38,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		v.Rejection, v.Missing = NoLabel, missing
 	case taint != nil:
 		v.Rejection, v.Taint = Tainted, taint
-	case !r.Resources.Fits(v.Limit):
+	case tooLarge(r.Resources, v.Limit, n.DiskPressure != ""):
 		v.Rejection = TooLarge
 	case n.DiskPressure != "":
 		v.Rejection, v.Pressure = NoDisk, n.DiskPressure
@@ -149,4 +149,12 @@ func part(used, limit int64) float64 {
 		return 0
 	}
 	return min(1, max(0, float64(used)/float64(limit)))
+}
+
+// tooLarge reports whether a request can never fit. The disk capacity of a node that started on a full disk rises again.
+func tooLarge(request, limit types.Resources, diskFull bool) bool {
+	if diskFull {
+		request.DiskBytes = 0
+	}
+	return !request.Fits(limit)
 }

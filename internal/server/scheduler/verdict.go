@@ -136,6 +136,9 @@ func (v Verdict) Reason() string {
 	case NoLabel:
 		return "does not match the selector " + v.Missing
 	case TooLarge:
+		if v.Want.DiskBytes > v.Limit.DiskBytes {
+			return "is too small: " + describeShortage(v.Want, v.Limit, v.Limit) + "; free disk space, lower reserved-disk, or raise overcommit-disk"
+		}
 		return "is too small: " + describeShortage(v.Want, v.Limit, v.Limit)
 	case NoImage:
 		return "does not have the template"
@@ -149,7 +152,7 @@ func (v Verdict) Reason() string {
 	case Tainted:
 		return fmt.Sprintf("has the taint %s, which is not tolerated", v.Taint)
 	case NoDisk:
-		return "has disk pressure: " + v.Pressure
+		return "has disk pressure: " + v.Pressure + "; free disk space, or lower reserved-disk"
 	case NoVolume:
 		return "does not have its volumes"
 	case Incompatible:
