@@ -107,6 +107,9 @@ func (d bootstrap) reportReady(ctx context.Context, r *Ready) {
 	}
 	if d.node != nil {
 		r.Problems = d.node.host.check(ctx)
+		if detail, remedy := d.unwatched(ctx); detail != "" {
+			r.RebootWarning = detail + ": " + remedy
+		}
 	}
 	r.Took = time.Since(d.startedAt)
 	d.notify(Event{Ready: r})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/preflight"
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
@@ -78,6 +80,28 @@ func (m *diskMonitor) pressure() string {
 		return fmt.Sprintf("%s free on the disk of %s, not yet 10%% more than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
 	}
 	return fmt.Sprintf("%s free on the disk of %s, less than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
+}
+
+// free returns the node's free disk space in bytes, including reserved-disk.
+func (m *diskMonitor) free() int64 {
+	free, _ := loopfs.FreeForNode(storageSettings(m.cfg)) // 0 after an error
+	return free
+}
+
+// reserveFindings checks the disk of the sandboxes against reserved-disk. It can be an image or a mount within the data directory's disk.
+func reserveFindings(cfg *config.Config) []preflight.Finding {
+	if _, err := os.Stat(datadir.JournalPath(cfg.DataDir)); err != nil { // it has no node, or its image is not mounted
+		return nil
+	}
+	m := &diskMonitor{cfg: cfg}
+	f := preflight.Finding{Check: "disk reserve", Level: preflight.LevelOK, Detail: types.FormatBytes(m.free()) + " free for sandboxes, and reserved-disk is " + cfg.ReservedDisk.String()}
+	if why := m.pressure(); why != "" {
+		f.Level, f.Detail, f.Remedy = preflight.LevelWarn, why+": the node accepts no new sandboxes", "delete paused sandboxes, snapshots or volumes, or lower reserved-disk"
+		if cfg.StorageSize > 0 {
+			f.Remedy += ", or raise storage-size"
+		}
+	}
+	return []preflight.Finding{f}
 }
 
 // freeForVolumes returns the space available to volumes on a directory's disk. On the data directory's disk, it subtracts reserved-disk.

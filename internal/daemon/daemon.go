@@ -53,7 +53,7 @@ type Options struct {
 	Version string
 	// Roles selects the roles to run.
 	Roles Roles
-	// InPod means that the Helm chart runs this server.
+	// InPod means that the Helm chart runs this process.
 	InPod bool
 	// LogTo receives the log.
 	LogTo io.Writer
@@ -291,6 +291,7 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 		if err := d.node.start(ctx, loops); err != nil {
 			return err
 		}
+		d.shutdownWatch(ctx).Store(d.cfg.DataDir) // the recovery has used the previous value
 		loops.Go(func() error { return d.disk.run(ctx, d.node.journal) })
 	}
 	if d.member != nil {

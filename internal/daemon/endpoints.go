@@ -150,6 +150,10 @@ func (d *daemon) socketHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", d.withHealth(d.admin))
 	mux.HandleFunc("GET "+client.LocalHostPath, d.serveHostInfo)
+	if d.node != nil {
+		mux.HandleFunc("GET "+client.LocalShutdownPath, d.serveForecast)
+		mux.HandleFunc("POST "+client.LocalShutdownPath, d.serveSave)
+	}
 	mux.HandleFunc("POST "+client.LocalTargetsPath, d.pool.ServeTargets)
 	mux.Handle("GET "+upgrade.Path, upgrades{d}.newAgent())
 	if d.group == nil { // otherwise the leader serves them

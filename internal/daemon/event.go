@@ -50,6 +50,8 @@ type Ready struct {
 	// Member is set on a host that joined a cluster. All fields above except ProxyURL are then empty.
 	Member *client.Membership `json:"member,omitempty"`
 	Took   time.Duration      `json:"took_ns"`
+	// RebootWarning is set if a shutdown of the host would not save its sandboxes.
+	RebootWarning string `json:"reboot_warning,omitempty"`
 	// Problems impair the sandboxes of this host's node.
 	Problems []client.HostProblem `json:"problems,omitempty"`
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -71,7 +72,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 	} else {
 		s.MultiHostListeners = many
 	}
-	return append(preflight.Run(ctx, s), noexecFindings(cfg)...)
+	return slices.Concat(preflight.Run(ctx, s), noexecFindings(cfg), reserveFindings(cfg))
 }
 
 // portsOf returns the listen addresses of the data directory's role, by setting. A host that has not joined is treated as a server.

@@ -44,7 +44,7 @@ func (cc clusterCommands) doctorCommand() *cobra.Command {
 			return err
 		}
 		findings := slices.Concat(daemon.Preflight(c.Context(), cfg), roomFindings(c.Context(), cfg), certificateFindings(c.Context(), cfg.DataDir), addressFindings(c.Context(), cfg.DataDir),
-			serverFindings(c.Context(), cfg.DataDir), approvalFindings(cfg), backupFindings(c.Context(), cfg.DataDir))
+			serverFindings(c.Context(), cfg.DataDir), approvalFindings(cfg), backupFindings(c.Context(), cfg.DataDir), shutdownFindings(c.Context(), cfg.DataDir))
 		if ignored := (config.Host{}).IgnoredVariables(); len(ignored) > 0 && at.Unit == config.MainUnit {
 			findings = append(findings, preflight.Finding{
 				Check: "variables", Level: preflight.LevelWarn, Detail: strings.Join(ignored, "; "), Remedy: "correct " + config.VariablesFile,
@@ -92,6 +92,20 @@ func addressFindings(ctx context.Context, dataDir string) []preflight.Finding {
 	}
 	detail, remedy, _ := strings.Cut(m.Addresses.Filling, "; ")
 	return []preflight.Finding{{Check: "networks", Level: preflight.LevelWarn, Detail: detail, Remedy: remedy}}
+}
+
+// shutdownFindings reports what a shutdown of the host would lose. It returns nil unless a local node responds.
+func shutdownFindings(ctx context.Context, dataDir string) (out []preflight.Finding) {
+	own := client.NewLocal(datadir.SocketPath(dataDir))
+	defer own.Close()
+	s, err := own.GetShutdown(ctx)
+	if err == nil && len(s.Problems) == 0 {
+		return []preflight.Finding{{Check: "shutdown", Level: preflight.LevelOK, Detail: "a shutdown has the time and the disk space to save the running sandboxes"}}
+	}
+	for _, p := range s.Problems {
+		out = append(out, preflight.Finding{Check: p.Check, Level: preflight.LevelWarn, Detail: p.Detail, Remedy: p.Remedy})
+	}
+	return out
 }
 
 // backupFindings reports the last backup and a pending restore. It returns nil unless a local server responds.

@@ -49,6 +49,9 @@ func problemsText(r *daemon.Ready) string {
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "Problem: %s\nRemedy:  %s\n\n", command.OneLine(p.Detail), command.OneLine(p.Remedy))
 	}
+	if r.RebootWarning != "" {
+		fmt.Fprintf(&b, "Warning: %s.\n\n", r.RebootWarning)
+	}
 	return b.String()
 }
 

@@ -20,29 +20,34 @@ import (
 )
 
 func (dc commands) downCommand() *cobra.Command {
-	var purge, force, yes bool
+	var purge, force, yes, save bool
 	var wait time.Duration
 	c := &cobra.Command{
 		Use:   "down",
 		Short: "Stop the daemon on this host",
 		Long: "Stop the daemon on this host. Sandboxes keep running, and the next `cloister up` adopts them. If a\n" +
 			"systemd service runs the daemon, this stops the service.\n\n" +
+			"A reboot loses the sandboxes of a stopped daemon. --save first saves them and shuts down the VMs, and\n" +
+			"the next start resumes both. It briefly starts a daemon that was stopped without --save.\n\n" +
 			"--purge kills every sandbox, disables the service, and deletes everything that Cloister owns on this\n" +
 			"host: processes, namespaces, links, nftables tables, cgroups, and the data directory with its\n" +
 			"templates, keys and history. On a terminal it prompts first, unless you pass --yes or --force.\n\n" +
 			"A member leaves its cluster before the purge, with the same checks as `cloister leave`. A server\n" +
 			"that other hosts have joined is not purged. --force overrides both.",
 		Example: "  sudo cloister down\n" +
+			"  sudo cloister down --save\n" +
 			"  sudo cloister down --purge",
 		Args: command.Exactly(0, "no arguments"),
 	}
 	c.Flags().BoolVar(&purge, "purge", false, "kill every sandbox and delete everything that Cloister owns on this host")
 	c.Flags().BoolVar(&force, "force", false, "with --purge: proceed even if this node has sandboxes, or other hosts depend on this server")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --purge: skip the confirmation prompt")
+	c.Flags().BoolVar(&save, "save", false, "save the running sandboxes and shut down the VMs, so that they survive a reboot")
+	c.MarkFlagsMutuallyExclusive("save", "purge")
 	config.DurationVar(c.Flags(), &wait, "wait", 30*time.Second, "time to let the daemon finish its requests before killing it")
 	config.Flags(c.Flags())
 	c.Flags().VisitAll(func(f *pflag.Flag) { // accept all flags of `up`, so that its arguments can be reused
-		f.Hidden = f.Hidden || !slices.Contains([]string{"purge", "force", "yes", "wait", "data-dir", "config"}, f.Name)
+		f.Hidden = f.Hidden || !slices.Contains([]string{"save", "purge", "force", "yes", "wait", "data-dir", "config"}, f.Name)
 	})
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		s, err := dc.loadOrWarn(c.Flags())
@@ -58,16 +63,10 @@ func (dc commands) downCommand() *cobra.Command {
 			}
 			return dc.purge(c.Context(), s, wait)
 		}
-		stopped, err := stop(c.Context(), s, wait)
-		switch {
-		case err != nil:
-			return err
-		case stopped == "":
-			_, _ = fmt.Fprintf(dc.Err, "no daemon runs on %s\n", s.DataDir)
-		default:
-			_, _ = fmt.Fprintf(dc.Err, "stopped %s; sandboxes keep running\n", stopped)
+		if save {
+			return dc.saveAndStop(c, s, wait)
 		}
-		return nil
+		return dc.stopAndWarn(c.Context(), s, wait)
 	}
 	return c
 }

@@ -52,9 +52,11 @@ func (dc commands) joinCommand() *cobra.Command {
 	f.StringVar(&o.Address, "address", "", "`IP` or HOST:PORT where other hosts reach this node or server (default: its address on the route to the server)")
 	f.BoolVar(&noStart, "no-start", false, "join without starting the role; start it later with 'cloister resume'")
 	start.registerEnvFile(c)
+	start.registerService(c)
+	c.MarkFlagsMutuallyExclusive("service", "no-start")
 	start.register(c)
 	f.VisitAll(func(f *pflag.Flag) { // accept all settings, but document them only in the settings reference
-		own := []string{"token", "role", "name", "label", "ephemeral", "address", "no-start", "env-file", "no-service", "detach", "data-dir", "config", "help"}
+		own := []string{"token", "role", "name", "label", "ephemeral", "address", "no-start", "env-file", "service", "no-service", "detach", "data-dir", "config", "help"}
 		f.Hidden = f.Hidden || !slices.Contains(own, f.Name)
 	})
 	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))
@@ -77,7 +79,11 @@ func (dc commands) joinCommand() *cobra.Command {
 
 // prepareJoin loads the settings, and completes the options from the environment and the env file.
 func (dc commands) prepareJoin(c *cobra.Command, f *startFlags, o *join.Options) (*settings, error) {
+	f.detach = f.detach || f.service
 	s, env, err := dc.loadForStart(c, f, true)
+	if err == nil && f.service {
+		err = dc.checkService(c.Context(), s)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -120,9 +126,10 @@ func joinedRoles(role string, cfg *config.Config) daemon.Roles {
 	return daemon.Roles{Node: role == "node", Proxy: role == "proxy"}
 }
 
-// startMember starts the role of a host that has joined. With an env file it restarts a running role.
+// startMember starts the role of a host that has joined. With an env file or --service, it restarts a running role.
 func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *startFlags, noStart bool) error {
-	if m.Running && f.envFile != "" {
+	install := f.service || f.envFile != ""
+	if m.Running && install {
 		if _, err := stop(c.Context(), s, daemon.StopTimeout(s.Config)); err != nil {
 			return err
 		}
@@ -153,7 +160,7 @@ func (dc commands) startMember(c *cobra.Command, s *settings, m join.Result, f *
 			command.Row(w, fmt.Sprintf("joined as %s %s (%s) of cluster %s; `cloister %s` starts it", m.Role, m.ID, m.Name, command.ShortID(m.ClusterID), s.start.Command))
 		})
 	case f.detach:
-		return dc.startBackground(c.Context(), s, background{install: f.envFile != "", noService: f.noService})
+		return dc.startBackground(c.Context(), s, background{install: install, noService: f.noService})
 	}
 	return dc.startForeground(c, s, joinedRoles(m.Role, s.Config), 0)
 }

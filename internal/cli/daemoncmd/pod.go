@@ -75,7 +75,7 @@ func (p *pod) start(c *cobra.Command, role string) error {
 	if err != nil {
 		return err
 	}
-	s.start.Command = role
+	s.start.Command, s.inPod = role, true
 	o := join.Options{Server: p.server, Role: role, Token: config.JoinToken(p.Environ), Version: p.Version, Notify: func(line string) { _, _ = fmt.Fprintln(p.Err, line) }}
 	if role == "server" {
 		return p.runServer(c, s, o)
@@ -109,6 +109,5 @@ func (p *pod) runServer(c *cobra.Command, s *settings, o join.Options) (err erro
 	ctx, stop := context.WithCancel(c.Context())
 	defer stop()
 	running.Go(func() { controller.Run(ctx) })
-	s.inPod = true
 	return p.startForeground(c, s, joinedRoles(o.Role, s.Config), 0)
 }

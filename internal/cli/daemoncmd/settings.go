@@ -27,7 +27,7 @@ type settings struct {
 	last, given, start config.Start
 	// keepLast leaves the stored start unchanged.
 	keepLast bool
-	// inPod marks a server of the Helm chart. It omits the banner, whose credentials must not reach a pod's log.
+	// inPod marks a daemon of the Helm chart. A server then omits the banner, whose credentials must not reach a pod's log.
 	inPod bool
 }
 

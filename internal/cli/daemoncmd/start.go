@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
+	"github.com/cloister-dev/cloister/internal/installer/host"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -40,6 +41,12 @@ func (f *startFlags) register(c *cobra.Command) {
 
 func (f *startFlags) registerNoService(c *cobra.Command) {
 	c.Flags().BoolVar(&f.noService, "no-service", false, "with --detach: do not install a systemd service, and disable an existing one")
+}
+
+// registerService needs the flag of registerNoService.
+func (f *startFlags) registerService(c *cobra.Command) {
+	c.Flags().BoolVar(&f.service, "service", false, "install this binary and a systemd service, which starts at boot, and restart the daemon under it")
+	c.MarkFlagsMutuallyExclusive("service", "no-service")
 }
 
 func (f *startFlags) registerEnvFile(c *cobra.Command) {
@@ -120,6 +127,9 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 		notify = sendEvents(os.NewFile(uintptr(events), "start events"))
 	}
 	dc.resumeUpgrade(s.DataDir)
+	if err := host.UpdateUnit(c.Context()); err != nil { // an upgrade runs the old version's code until this start
+		_, _ = fmt.Fprintf(dc.Err, "warning: cannot update the systemd unit: %v\n", err)
+	}
 	err := daemon.Run(c.Context(), s.Config, daemon.Options{
 		Roles: r, InPod: s.inPod, Version: dc.Version, LogTo: dc.Err, Notify: func(e daemon.Event) {
 			if e.Ready != nil {
@@ -127,7 +137,7 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 					e.Message = err.Error()
 				}
 			}
-			if s.inPod {
+			if s.inPod && r.Server {
 				e.Ready = nil
 			}
 			notify(e)

@@ -26,8 +26,7 @@ func (dc commands) upCommand() *cobra.Command {
 	}
 	var f startFlags
 	f.registerEnvFile(c)
-	c.Flags().BoolVar(&f.service, "service", false, "install this binary and a systemd service, which starts at boot, and restart the daemon under it")
-	c.MarkFlagsMutuallyExclusive("service", "no-service")
+	f.registerService(c)
 	c = dc.starts(c, &f, func(cfg *config.Config) (daemon.Roles, error) {
 		if cfg.ServerOnly && !c.Flags().Changed("server-only") { // the host's settings decide
 			return daemon.Roles{Server: true, Proxy: cfg.ProxyAddr != ""}, nil

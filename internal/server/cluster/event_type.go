@@ -49,7 +49,7 @@ func sandboxEvents() []EventType {
 		{"replicated", "the paused sandbox's checkpoint was replicated to another node or the bucket"},
 		{"checkpoint_damaged", "the sandbox's checkpoint does not match its checksums; the message names the file"},
 		{"checkpointed", "a periodic recovery point was saved"},
-		{"checkpoint_failed", "periodic recovery points have started to fail; the message has the reason"},
+		{"checkpoint_failed", "periodic recovery points have started to fail, or a backup lacks a volume; the message has the reason"},
 		{"recovered", "the sandbox was recovered from a replica, or returned to the recovery point whose time is in the field recovered_from"},
 		{"recovery_expired", "a lost or failed sandbox was deleted, because it was not recovered within a day"},
 		{"resume_failed", "the server could not resume a sandbox that its host's shutdown or failure had paused, and will retry"},
