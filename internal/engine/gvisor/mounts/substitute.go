@@ -27,14 +27,19 @@ func installSubstitutes(s *lisafs.Server, tokens map[*lisafs.Connection]string, 
 			return usual(c, comm, length)
 		}
 		req.Path[0] = SubstituteName(tokens[c], req.Path[0])
-		var st unix.Statx_t
+		var key inode
 		err := inspect(c, req.DirFD, func(dir int, _ *unix.Statx_t) error {
-			return unix.Statx(dir, req.Path[0], unix.AT_SYMLINK_NOFOLLOW, unix.STATX_INO, &st)
+			fd, err := unix.Openat(dir, req.Path[0], unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+			if err == nil {
+				key, err = inodeOf(fd)
+				_ = unix.Close(fd) // only a path
+			}
+			return err
 		})
 		if err != nil {
 			return usual(c, comm, length)
 		}
-		if _, used := locks.substitutes.LoadOrStore(inode{st.Dev_major, st.Dev_minor, st.Ino}, nil); used {
+		if _, used := locks.substitutes.LoadOrStore(key, nil); used {
 			return usual(c, comm, length)
 		}
 		payload := make([]byte, req.SizeBytes())
