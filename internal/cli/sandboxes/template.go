@@ -2,6 +2,7 @@ package sandboxes
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -39,6 +40,7 @@ func (tc templateCommands) templateList() *cobra.Command {
 		Use:     "ls",
 		Aliases: []string{"list"},
 		Short:   "List templates",
+		Long:    "List templates.\n\nSIZE is that of the whole image. ADDED is the part that its node did not share with earlier images.",
 		Example: "  cloister template ls",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -62,12 +64,12 @@ func (tc templateCommands) templateList() *cobra.Command {
 
 func templateTable(w io.Writer, list []client.Template) {
 	expires := slices.ContainsFunc(list, func(t client.Template) bool { return !t.DeleteAt.IsZero() })
-	head := withExpires(expires, "EXPIRES", "NAME", "ID", "STATE", "CPU", "MEMORY", "DISK", "SIZE", "PROCESSES", "TAGS", "UPDATED", "ERROR")
+	head := withExpires(expires, "EXPIRES", "NAME", "ID", "STATE", "CPU", "MEMORY", "DISK", "SIZE", "ADDED", "PROCESSES", "TAGS", "UPDATED", "ERROR")
 	command.ProjectRows(w, head, list, func(t client.Template) string { return t.Project }, func(t client.Template) []string {
 		b := current(t)
 		return withExpires(expires, command.In(t.DeleteAt),
 			command.OrDash(strings.Join(t.Names, ",")), t.ID, command.OrDash(b.State), command.CPUs(b.Resources.MilliCPU), command.SizeOrDash(b.Resources.MemoryBytes),
-			command.SizeOrDash(b.Resources.DiskBytes), command.SizeOrDash(b.ImageBytes), command.SizeOrDash(b.CheckpointBytes),
+			command.SizeOrDash(b.Resources.DiskBytes), command.SizeOrDash(b.ImageBytes), command.SizeOrDash(b.AddedBytes), command.SizeOrDash(b.CheckpointBytes),
 			command.OrDash(strings.Join(slices.Sorted(maps.Keys(t.Tags)), ",")), command.Ago(t.UpdatedAt), command.OrDash(newestError(t)),
 		)
 	})
@@ -229,19 +231,32 @@ func bareFlag(c *cobra.Command, bare *bool) {
 }
 
 func (tc templateCommands) templatePull() *cobra.Command {
+	var file string
+	var parallel int
 	var req client.CreateTemplateRequest
 	var res resourceFlags
 	c := &cobra.Command{
-		Use:   "pull SOURCE [--name NAME]",
-		Short: "Import a template from a registry or archive",
+		Use:   "pull [SOURCE...] [--name NAME | --file FILE]",
+		Short: "Import a template, or fetch images in advance",
 		Long: "Import a template that `template push` exported, from this or another cluster.\n\n" +
 			"SOURCE is a registry reference (registry.example.org/app:1), oci:PATH or docker-archive:PATH. PATH\n" +
 			"is on the daemon's host.\n\n" +
-			"docker://IMAGE without flags fetches or updates the cached image that `sandbox create --image` uses.",
-		Example: "  cloister template pull registry.example.org/app:1 --name app\n  cloister template pull docker://python:3.13",
-		Args:    command.Exactly(1, "one source"),
+			"docker://IMAGE without flags fetches or updates the cached image that `sandbox create --image` uses.\n" +
+			"Several images, or a file of them, need no prefix. The command continues after a failure, and a\n" +
+			"second run pulls only what is missing or has changed.",
+		Example: "  cloister template pull registry.example.org/app:1 --name app\n  cloister template pull docker://python:3.13\n" +
+			"  cloister template pull --file images.txt",
+		Args: cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if req.Name+req.Username+req.Password == "" && res == (resourceFlags{}) && imagename.Has(args[0]) {
+			plain := req.Name+req.Username+req.Password == "" && res == (resourceFlags{})
+			switch many := len(args) > 1 || file != ""; {
+			case many && !plain:
+				return &command.UsageError{Err: errors.New("template pull: a name, a size and credentials apply to only one source; `secret create --registry` stores credentials")}
+			case many:
+				return tc.pullSet(c.Context(), args, file, parallel)
+			case len(args) == 0:
+				return &command.UsageError{Err: errors.New("template pull needs one source, several images or --file")}
+			case plain && imagename.Has(args[0]):
 				return tc.refreshImage(c.Context(), args[0])
 			}
 			if req.Name == "" {
@@ -255,6 +270,8 @@ func (tc templateCommands) templatePull() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&req.Name, "name", "", "template `name`, with an optional tag")
+	c.Flags().StringVarP(&file, "file", "f", "", "read image names from a `file`, one on each line, or from standard input with -")
+	c.Flags().IntVar(&parallel, "parallel", 4, "`number` of images to pull at a time")
 	registryFlags(c, &req.Username, &req.Password)
 	res.add(c, "as pushed, or the server's setting")
 	return c

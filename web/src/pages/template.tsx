@@ -148,6 +148,7 @@ function Details({ template }: { template: Template }) {
                   </State>,
                 ],
                 [t.templates.size, last.image_bytes && size(last.image_bytes)],
+                [t.templates.added, last.added_bytes && size(last.added_bytes)],
                 [
                   t.templates.resources,
                   last.resources.memory_bytes > 0 &&

@@ -39,6 +39,13 @@ const columns: Column<Template>[] = [
     order: template => latest(template)?.image_bytes ?? 0,
   },
   {
+    name: t.templates.added,
+    width: '100px',
+    number: true,
+    cell: template => size(latest(template)?.added_bytes ?? 0),
+    order: template => latest(template)?.added_bytes ?? 0,
+  },
+  {
     name: t.templates.updated,
     width: '120px',
     number: true,

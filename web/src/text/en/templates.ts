@@ -11,6 +11,7 @@ export const templates = {
   state: 'State',
   tags: 'Tags',
   size: 'Size',
+  added: 'Disk added',
   updated: 'Updated',
   none: 'No templates yet',
   noneHint: 'Sandboxes start from templates. The first template is being built. Build more from a Dockerfile or an image:',

@@ -1,0 +1,43 @@
+package imagename
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+)
+
+func TestParseList(t *testing.T) {
+	const both = "[docker://app:1 docker://hub.test/b:latest]"
+	for text, want := range map[string]string{
+		"app:1\nhub.test/b": both,
+		"\ufeff# set\r\n\r\n docker://app:1 # first\r\n\"hub.test/b\",\r\n": both,
+		"Images for March:\n\napp:1\rhub.test/b\u00a0\n":                    both,
+		"tasks\nimage_name\napp:1\nhub.test/b\n":                            both,
+		"Export: 1/2/2027\nid;Image\n\"x;#1\";app:1\n;\n2;hub.test/b\n":     both,
+		"\xff\xfea\x00p\x00p\x00\r\x00\n\x00":                               "[docker://app:latest]",
+		"App:1\napp:2":                                                      "line 1",
+		"app:1\nnot a name":                                                 "line 2",
+		"task,app:1":                                                        "line 1",
+		"oci:/srv/app":                                                      "line 1",
+		"PK\x03\x04\x00":                                                    "zero byte",
+	} {
+		names, _, err := ParseList([]byte(text))
+		if got := fmt.Sprint(names, err); !strings.Contains(got, want) {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+func FuzzParseList(f *testing.F) {
+	f.Add([]byte("Title\nid,image\n1,app:1 # note\n"))
+	f.Fuzz(func(t *testing.T, raw []byte) {
+		names, _, err := ParseList(raw)
+		if err != nil && !errors.Is(err, errdefs.ErrInvalid) || slices.Contains(names, Name{}) {
+			t.Errorf("got %v, %v", names, err)
+		}
+	})
+}
