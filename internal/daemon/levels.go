@@ -17,19 +17,25 @@ const maxFloorInside = 2 << 30
 func (d *daemon) watchLevels(cfg *agent.Config, budget int64, available func() int64) {
 	memory := func() pressure.Level { return pressure.Level{Free: available(), Floor: pressure.MemoryFloor(budget)} }
 	cfg.Levels = func() (pressure.Level, pressure.Level) { return d.disk.level(), memory() }
+	cfg.DiskSpace = d.disk.space
 	cfg.MemoryPressure = func() bool { return !memory().Recovered() || warmpool.MemoryPressure() }
 }
 
 func (m *diskMonitor) floorInside() int64 { return min(int64(m.cfg.ReservedDisk), maxFloorInside) }
 
-// level returns the node's free disk space. A guest can write faster than a storage image grows, so the space inside counts too.
-func (m *diskMonitor) level() pressure.Level {
+// space returns the node's free disk space.
+func (m *diskMonitor) space() pressure.Level {
 	free, err := loopfs.FreeForNode(storageSettings(m.cfg))
 	if err != nil {
 		return pressure.Level{}
 	}
-	l := pressure.Level{Free: free, Floor: int64(m.cfg.ReservedDisk)}
-	if inside, err := hoststat.FreeBytes(filepath.Join(m.cfg.DataDir, "node")); err == nil && inside < free {
+	return pressure.Level{Free: free, Floor: int64(m.cfg.ReservedDisk)}
+}
+
+// level is space for guests. They can write faster than a storage image grows, so the space inside counts too.
+func (m *diskMonitor) level() pressure.Level {
+	l := m.space()
+	if inside, err := hoststat.FreeBytes(filepath.Join(m.cfg.DataDir, "node")); err == nil && inside < l.Free {
 		if in := (pressure.Level{Free: inside, Floor: m.floorInside()}); in.Free-in.Floor < l.Free-l.Floor {
 			return in
 		}

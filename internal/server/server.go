@@ -237,6 +237,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)
+	s.Templates.MakeRoom = s.Migration.MakeRoom
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,

@@ -283,6 +283,7 @@ func (a *Node) refreshOnce(ctx context.Context) error {
 	defer a.mu.Unlock()
 	if a.stale = true; a.current != nil {
 		a.current.Cluster.Ceilings.Replace(ceilings)
+		return a.current.Templates.Load(ctx)
 	}
 	return nil
 }

@@ -100,6 +100,8 @@ type Config struct {
 	Levels func() (disk, memory pressure.Level)
 	// Problems returns the known problems of the host, without blocking. It may be nil.
 	Problems func() []*agentv1.HostProblem
+	// DiskSpace returns the free space including GrowableBytes, and the floor for DiskPressure. It may be nil.
+	DiskSpace func() pressure.Level
 	// UsedDisk returns the used fraction of the node's disk. Default: that of ScratchDir, with GrowableBytes as free space.
 	UsedDisk func() float64
 	// SinceBoot returns the host's boot ID and monotonic clock. Default: read from the kernel.

@@ -41,6 +41,9 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	if req.GetCheckpointId() != "" {
 		timeout = wire.ResourcesFromWire(req.GetResources()).SaveTimeout(timeout)
 	}
+	if deadline, ok := ctx.Deadline(); ok && !o.sources.None() { // the server has allowed for the size of the image
+		timeout = max(timeout, time.Until(deadline))
+	}
 	ctx, cancel := context.WithTimeout(journal.WithReservation(ctx, req.GetReservation()), timeout)
 	defer cancel()
 	ctx, done := a.creator.cancelable(ctx, req.GetReservation())

@@ -55,10 +55,16 @@ type images interface {
 	Remove(ctx context.Context, digest string) error
 	List(ctx context.Context) ([]image.Image, error)
 	imageUpkeep
-	MarkUsed(digest string)
-	LastUse(digest string) (at time.Time, ok bool)
+	imageUse
 	transfer.Images
 	builder.Images
+}
+
+// imageUse is what eviction needs.
+type imageUse interface {
+	MarkUsed(digest string)
+	LastUse(digest string) (at time.Time, ok bool)
+	FreePulled(ctx context.Context)
 }
 
 // checkpoints stores saved sandboxes.

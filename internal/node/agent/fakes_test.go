@@ -362,6 +362,10 @@ func (s *fakeServer) lastLoad() *agentv1.Load {
 
 var errTest = errors.New("as the test wants it")
 
+func (*fakeImages) HasLayer(types.Project, string, string) bool { return false }
+func (*fakeImages) HasReflinks() bool                           { return false }
+func (*fakeImages) FreePulled(context.Context)                  {}
+
 func (*fakeImages) Resolve(context.Context, image.Request, bool) (image.Resolved, error) {
 	return image.Resolved{}, errdefs.Unsupportedf("the fake has no registry")
 }

@@ -25,7 +25,7 @@ func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	}
 	out.Version, out.Admitted = l.Version, l.Admitted(reported)
 	out.MaxSandboxes = int32(min(a.journal.MaxSandboxes(), math.MaxInt32)) //nolint:gosec // limited here
-	out.LowDisk = isLowDisk(out.GetUsedDisk(), out.GetDiskPressure())
+	out.LowDisk = out.GetUsedDisk() >= lowDiskShare || out.GetDiskPressure() != "" || a.lacksHeadroom(0)
 	if a.cfg.Problems != nil {
 		out.Problems = a.cfg.Problems()
 	}

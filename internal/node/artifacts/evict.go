@@ -20,14 +20,17 @@ import (
 // confirmTimeout limits the confirmations of one image.
 const confirmTimeout = 5 * time.Second
 
-// Unused returns the images of templates whose last use was at latest or before, least recently used first.
-func (t *Tracker) Unused(ctx context.Context, latest time.Time) ([]string, error) {
+// Unused returns the images of templates whose last use was at latest or before, least recently used first. It omits those of sandboxes.
+func (t *Tracker) Unused(ctx context.Context, latest time.Time, ofSandboxes []string) ([]string, error) {
 	known, err := t.cfg.Journal.Images(ctx)
 	if err != nil {
 		return nil, err
 	}
 	used := map[string]bool{}
-	for digest := range t.usedImages {
+	for _, m := range t.cfg.Checkpoints.List() {
+		used[m.ImageDigest] = true
+	}
+	for _, digest := range ofSandboxes {
 		used[digest] = true
 	}
 	lastUse := map[string]time.Time{}

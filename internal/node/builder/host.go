@@ -83,6 +83,8 @@ type describer interface {
 	InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error
 	Describe(ctx context.Context, r image.Request) (image.Built, error)
 	Resolve(ctx context.Context, r image.Request, withLayers bool) (image.Resolved, error)
+	HasLayer(project types.Project, registry, digest string) bool
+	HasReflinks() bool
 	Recorded(ctx context.Context, digest string) (image.Built, error)
 }
 

@@ -255,6 +255,9 @@ func (b *build) since(from, limit int) (resp *agentv1.GetBuildResponse, hasNew b
 	}
 	if b.state == agentv1.BuildState_BUILD_STATE_READY {
 		resp.Config, resp.Engine = b.out.config, string(b.out.engine)
+		if resp.Layers = layersOf(&b.out.image); b.out.image.Added > 0 { // older records lack it
+			resp.AddedBytes = new(b.out.image.Added)
+		}
 		resp.Origin, resp.OriginTools = b.out.origin, b.out.originTools
 		resp.Guest = wire.GuestToWire(b.out.guest)
 		resp.StartCommand, resp.ReadyCommand = b.out.start, b.out.ready

@@ -2,9 +2,15 @@ package builder
 
 import (
 	"context"
+	"slices"
+	"strings"
 
+	"github.com/google/go-containerregistry/pkg/name"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -30,10 +36,29 @@ const unpackRatio = 4
 
 // EstimatePull reports what a pull of some layers would cost.
 func (b *Builder) EstimatePull(_ context.Context, req *agentv1.EstimatePullRequest) (*agentv1.EstimatePullResponse, error) {
-	resp := &agentv1.EstimatePullResponse{}
-	for _, l := range req.GetLayers() {
-		resp.DownloadBytes += l.GetBytes()
-		resp.DiskBytes += unpackRatio * l.GetBytes()
+	ref, err := name.ParseReference(strings.TrimPrefix(req.GetSource(), imagename.Prefix))
+	if err != nil {
+		return nil, wire.ToConnectError(errdefs.Invalidf("image reference %.300q: %v", req.GetSource(), err))
 	}
-	return resp, nil
+	var missing, total int64
+	for _, l := range req.GetLayers() {
+		if total += l.GetBytes(); !b.images.HasLayer(types.Project(req.GetCache()), ref.Context().RegistryStr(), l.GetDigest()) {
+			missing += l.GetBytes()
+		}
+	}
+	if b.images.HasReflinks() {
+		total /= 10 // the image copies only metadata and small files
+	}
+	return &agentv1.EstimatePullResponse{DownloadBytes: missing, DiskBytes: unpackRatio * (missing + total)}, nil
+}
+
+// layersOf returns the layers that an image was built from. It returns none if they do not include its base.
+func layersOf(im *image.Image) (out []*agentv1.ImageLayer) {
+	if len(im.Pulled) == 0 {
+		return nil
+	}
+	for _, l := range slices.Concat(im.Pulled, im.Stacked) {
+		out = append(out, &agentv1.ImageLayer{Digest: l.Digest, Bytes: l.Bytes})
+	}
+	return out
 }

@@ -321,14 +321,14 @@ func TestUnreadyTemplateFallsBackToShared(t *testing.T) {
 			ID: types.TemplateID("own" + strconv.Itoa(i)), Project: "one", Names: []string{"base"},
 			Builds: []types.Build{{ID: "build", State: state, Tags: []string{"default"}}},
 		}
-		if err := c.Records.CreateTemplate(t.Context(), own); err != nil {
+		if err := c.Templates.Records.CreateTemplate(t.Context(), own); err != nil {
 			t.Fatal(err)
 		}
 		w := one.do("POST", "/v1/sandboxes", `{"template":"base"}`)
 		if w.Code != http.StatusCreated || !strings.Contains(w.Body.String(), string(servertest.BaseID)) {
 			t.Errorf("own template is %s: %d %s; want a sandbox from the shared template", state, w.Code, w.Body)
 		}
-		if _, err := c.Records.DeleteTemplate(t.Context(), own.ID); err != nil {
+		if _, err := c.Templates.Records.DeleteTemplate(t.Context(), own.ID); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -221,7 +221,7 @@ func TestRequestBodiesAreLimited(t *testing.T) {
 
 func TestTemplateRecordsOfAProjectAreLimited(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	large := types.Template{ID: "large", Project: "course", Builds: []types.Build{{State: types.BuildReady, StartCommand: strings.Repeat("x", 64*mib)}}}
+	large := types.Template{ID: "large", Project: "course", Builds: []types.Build{{State: types.BuildReady, StartCommand: strings.Repeat("x", 65*mib)}}}
 	if err := c.Records.CreateTemplate(t.Context(), large); err != nil {
 		t.Fatal(err)
 	}

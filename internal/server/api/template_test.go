@@ -126,7 +126,7 @@ func FuzzBuildStatus(f *testing.F) {
 // TestCreateBeforeFirstTemplate creates a sandbox before a new cluster has built its template.
 func TestCreateBeforeFirstTemplate(t *testing.T) {
 	c, admin := newCaller(t)
-	if _, err := c.Records.DeleteTemplate(t.Context(), servertest.BaseID); err != nil {
+	if _, err := c.Templates.Records.DeleteTemplate(t.Context(), servertest.BaseID); err != nil {
 		t.Fatal(err)
 	}
 	for body, want := range map[string]int{`{}`: http.StatusServiceUnavailable, `{"template":"nope"}`: http.StatusNotFound} {

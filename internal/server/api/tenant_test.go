@@ -44,7 +44,7 @@ func TestTenantCannotClaimTemplateNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		released.ID, released.Project, released.Names, released.Public = types.TemplateID(name+"id"), "tenant", []string{name}, true
-		if err := c.Records.CreateTemplate(t.Context(), released); err != nil {
+		if err := c.Templates.Records.CreateTemplate(t.Context(), released); err != nil {
 			t.Fatal(err)
 		}
 		publish(tenant, route, name, "true")

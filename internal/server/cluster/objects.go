@@ -28,7 +28,9 @@ const (
 func (l Limits) MaxOf(kind ObjectKind) int {
 	byDefault := 1000
 	switch kind {
-	case KindTemplates, KindSnapshots, KindVolumes, KindVMs:
+	case KindTemplates:
+		byDefault = 100_000
+	case KindSnapshots, KindVolumes, KindVMs:
 		byDefault = 10_000
 	case KindWorkshops:
 		byDefault = 100

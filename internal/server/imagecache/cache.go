@@ -63,6 +63,8 @@ type Cache struct {
 	pulls     flight.Group[key, Pull]
 	refreshes chan refresh
 	started   time.Time
+	// scanned is when collect last read all images. Only it uses the field.
+	scanned time.Time
 
 	mu sync.Mutex
 	// used has the last create of each template, and lookedUp the last lookup of each name. collect prunes both.
@@ -96,7 +98,7 @@ func (c *Cache) Run(ctx context.Context) {
 }
 
 // Resolve returns the ready build of an image name, and pulls it if necessary. A cached image never waits for its registry.
-// Errors: those of Pull; ErrConflict if the pull fails; ErrUnavailable if it takes too long for a create, in which case it continues.
+// Errors: those of Pull; those of templates.PullError. If ctx ends first, the pull continues.
 func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Template, types.Build, error) {
 	k, err := keyOf(ctx, ref)
 	if err != nil {
@@ -106,26 +108,21 @@ func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Templ
 	if err != nil {
 		return t, types.Build{}, err
 	}
-	if b, ok := c.usable(&t); ok {
+	if b, ok := c.usable(&t); ok || templates.CanPull(&b) && by.mayPull() != nil { // an eviction must not take the image from such a caller
 		if c.markUsed(k, t.ID) && by.mayPull() == nil {
 			c.queueRefresh(refresh{k, by.Role})
 		}
-		return t, b, nil
+		b, err = c.templates.Use(ctx, &t, b)
+		return t, b, err
 	}
 	if err := by.mayPull(); err != nil {
 		return t, types.Build{}, fmt.Errorf("image %s must be pulled first: %w", k.image, err)
 	}
-	deadline := c.pullDeadline()
 	p, err := c.pull(ctx, k, by.Role, anyBuild)
 	if err != nil {
 		return t, types.Build{}, err
 	}
-	return c.await(ctx, k, p.Build, deadline)
-}
-
-// pullDeadline leaves a create the time to start its sandbox.
-func (c *Cache) pullDeadline() time.Time {
-	return time.Now().Add(c.cluster.Limits.CreateDeadline * 4 / 5)
+	return c.await(ctx, k, p.Build)
 }
 
 func keyOf(ctx context.Context, ref string) (key, error) {
@@ -170,18 +167,22 @@ func (c *Cache) queueRefresh(r refresh) {
 }
 
 // await waits for a build. The records are cached, so that many waiting creates do not load the store.
-func (c *Cache) await(ctx context.Context, k key, build string, deadline time.Time) (types.Template, types.Build, error) {
+func (c *Cache) await(ctx context.Context, k key, build string) (types.Template, types.Build, error) {
+	defer c.templates.Pin(build)()
 	for {
 		t, err := c.find(ctx, k)
 		b, exists := t.Build(build)
 		switch {
-		case err != nil || b.State == types.BuildReady:
+		case err != nil:
+			return t, b, err
+		case b.State == types.BuildReady:
+			b, err = c.templates.Use(ctx, &t, b)
 			return t, b, err
 		case !exists:
 			return t, b, errdefs.Conflictf("image %s was deleted during its pull", k.image)
 		case b.State == types.BuildFailed:
-			return t, b, errdefs.Conflictf("pull image %s: %s", k.image, b.Error)
-		case time.Now().After(deadline) || !retry.Wait(ctx, pollInterval):
+			return t, b, templates.PullError(k.image.String(), b.Error, b.RetryAt)
+		case !retry.Wait(ctx, pollInterval):
 			return t, b, errdefs.Unavailablef("image %s is still being pulled after %v; retry, or wait for it with `cloister template pull %[1]s`",
 				k.image, time.Since(b.CreatedAt).Round(time.Second))
 		}

@@ -94,21 +94,25 @@ func (l lab) wantBuilds(image string, want int) {
 	}
 }
 
-func TestLongPullContinues(t *testing.T) {
+func TestCreatesWaitForALongPull(t *testing.T) {
 	inLab(t, nil, func(l lab) { // its node is too old for lookups
 		var all sync.WaitGroup
-		for range 25 {
+		for range 2 {
 			for _, spelling := range []string{python, "docker://docker.io/library/python:3.13"} {
 				all.Go(func() {
-					if _, err := l.create(l.t.Context(), spelling); !errors.Is(err, errdefs.ErrUnavailable) {
-						l.t.Errorf("got %v, want ErrUnavailable", err)
+					if _, err := l.create(l.t.Context(), spelling); err != nil {
+						l.t.Error(err)
 					}
 				})
 			}
 		}
-		l.pass(50 * time.Second)
-		all.Wait()
+		impatient, cancel := context.WithTimeout(l.t.Context(), time.Second)
+		defer cancel()
+		_, err := l.create(impatient, python)
+		l.want(err, errdefs.ErrUnavailable)
+		l.pass(70 * time.Second)
 		l.finish("a", "")
+		all.Wait()
 		l.wantImage("a", 1)
 	})
 }

@@ -27,12 +27,9 @@ type entry struct {
 	used time.Time
 }
 
-// entries returns the cached images, least recently used first. An image is in use while it is pulled, and while a sandbox has it.
-func (c *Cache) entries(ctx context.Context, now time.Time) ([]entry, error) {
-	all, err := c.templates.Recent(ctx)
-	if err != nil || !slices.ContainsFunc(all, func(t types.Template) bool { return templates.IsImage(&t) }) {
-		return nil, err
-	}
+// entries returns the selected images and those in recent use, least recently used first. An image is in use while it is pulled, and while
+// a sandbox has it.
+func (c *Cache) entries(ctx context.Context, now time.Time, selected templates.Key) ([]entry, error) {
 	busy := map[types.TemplateID]bool{}
 	first, _ := cluster.Bounds()
 	c.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
@@ -41,6 +38,13 @@ func (c *Cache) entries(ctx context.Context, now time.Time) ([]entry, error) {
 		}
 		return true
 	})
+	keys := []templates.Key{selected}
+	c.mu.Lock()
+	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(busy)), maps.Keys(c.used)) {
+		keys = append(keys, templates.WithID(id))
+	}
+	c.mu.Unlock()
+	all, err := c.templates.Select(ctx, keys...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []entry
@@ -53,7 +57,7 @@ func (c *Cache) entries(ctx context.Context, now time.Time) ([]entry, error) {
 		}
 	}
 	slices.SortFunc(out, func(a, b entry) int { return a.used.Compare(b.used) })
-	return out, nil
+	return out, err
 }
 
 // mayDelete reports whether the server knows all users of the images.
@@ -66,7 +70,11 @@ func (c *Cache) collect(ctx context.Context, now time.Time) error {
 	if !c.mayDelete(ctx) {
 		return nil
 	}
-	all, err := c.entries(ctx, now)
+	selected := templates.With(templates.Unsettled)
+	if now.Sub(c.scanned) >= touchInterval { // only maxIdle applies to the others
+		selected, c.scanned = templates.All(), now
+	}
+	all, err := c.entries(ctx, now, selected)
 	for _, e := range all {
 		idle, settled := now.Sub(e.used), now.Add(-minIdle)
 		replaced := slices.ContainsFunc(e.Builds, func(b types.Build) bool { return templates.IsReplaced(e.Template, &b, settled) })
@@ -84,15 +92,15 @@ func (c *Cache) collect(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// expendable reports whether a template has no image, or has it on a node that lacks disk space.
+// expendable reports whether a template has no image, or has it on a node that lacks disk space and would not evict it.
 func (c *Cache) expendable(t *types.Template) bool {
 	b, ok := t.Tagged(types.DefaultTag)
-	return !ok || slices.ContainsFunc(c.cluster.Nodes.Holders(b.ImageDigest), func(n types.NodeID) bool { return c.cluster.Nodes.DiskPressure(n) != "" })
+	return !ok || !templates.CanPull(&b) && slices.ContainsFunc(c.cluster.Nodes.Holders(b.ImageDigest), func(n types.NodeID) bool { return c.cluster.Nodes.DiskPressure(n) != "" })
 }
 
 // evictFor deletes the least recently used of a project's other idle images, and reports whether it did.
 func (c *Cache) evictFor(ctx context.Context, k key) bool {
-	all, _ := c.entries(ctx, time.Now()) // the caller reports the full quota
+	all, _ := c.entries(ctx, time.Now(), templates.VisibleIn(types.ScopeOf(ctx))) // the caller reports the full quota
 	i := slices.IndexFunc(all, func(e entry) bool {
 		return e.Project == k.project && e.Names[0] != k.image.String() && time.Since(e.used) >= minIdle
 	})

@@ -47,25 +47,54 @@ const (
 // pull lets concurrent callers share one lookup and one build.
 func (c *Cache) pull(ctx context.Context, k key, by types.KeyRole, want need) (Pull, error) {
 	p, _, err := c.pulls.Do(ctx, k, func(ctx context.Context) (Pull, error) {
-		t, err := c.find(ctx, k)
-		if newest, _ := t.Newest(); err != nil || newest.State == types.BuildBuilding {
-			return Pull{t.ID, newest.ID}, err
-		}
-		current, usable := c.usable(&t)
-		usable = usable && (want != withUser || hasUser(&current))
-		if usable && want != upToDate {
-			return Pull{t.ID, current.ID}, nil
-		}
-		source, err := c.lookUp(ctx, k, by)
-		if err != nil || usable && slices.Contains(current.Sources, source.String()) {
-			return Pull{t.ID, current.ID}, err
-		}
-		return c.build(ctx, k, source, by)
+		return c.start(ctx, k, by, want)
 	})
 	if err != nil {
 		return Pull{}, fmt.Errorf("pull image %s: %w", k.image, err)
 	}
 	return p, nil
+}
+
+// start returns the build that meets a need, and starts it if necessary. During a backoff, it returns the failed build.
+func (c *Cache) start(ctx context.Context, k key, by types.KeyRole, want need) (Pull, error) {
+	t, err := c.find(ctx, k)
+	if newest, _ := t.Newest(); err != nil || newest.State == types.BuildBuilding {
+		return Pull{t.ID, newest.ID}, err
+	}
+	current, usable := c.usable(&t)
+	usable = usable && (want != withUser || hasUser(&current))
+	if usable && want != upToDate {
+		return Pull{t.ID, current.ID}, nil
+	}
+	source, err := c.lookUp(ctx, k, by)
+	if errors.Is(err, errdefs.ErrExhausted) && !usable { // a pull can wait for the rate limit
+		err = nil
+	}
+	if err != nil || usable && isFrom(&current, source) {
+		return Pull{t.ID, current.ID}, err
+	}
+	if want != upToDate && inBackoff(&t, source) {
+		return Pull{t.ID, t.Builds[0].ID}, nil
+	}
+	return c.build(ctx, k, source, by)
+}
+
+func isFrom(b *types.Build, source imagename.Name) bool {
+	return slices.Contains(b.Sources, source.String()) || b.Origin != nil && b.Origin.Source == source.String()
+}
+
+// inBackoff reports whether a node has failed to pull a source too recently for another attempt, which the registry would count.
+func inBackoff(t *types.Template, source imagename.Name) bool {
+	const first, factor, longest = 10 * time.Second, 4, 160 * time.Second
+	var delay time.Duration
+	for _, b := range t.Builds {
+		if b.State != types.BuildFailed || b.FailedStep == "" || !isFrom(&b, source) {
+			break
+		}
+		delay = min(max(first, factor*delay), longest)
+	}
+	newest, _ := t.Newest()
+	return time.Since(newest.FinishedAt) < delay && (newest.RetryAt.IsZero() || time.Now().Before(newest.RetryAt))
 }
 
 // lookUp returns the image's name with the digest that its registry has now.
@@ -76,6 +105,8 @@ func (c *Cache) lookUp(ctx context.Context, k key, by types.KeyRole) (imagename.
 	switch {
 	case errors.Is(err, errdefs.ErrUnsupported): // an older node pulls the tag itself
 		return k.image, nil
+	case errors.Is(err, errdefs.ErrExhausted):
+		return k.image, errdefs.WithRetryAfter(time.Minute, errdefs.WithCode(errdefs.CodeRateLimited, err))
 	case err != nil:
 		return k.image, err
 	}

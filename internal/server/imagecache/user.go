@@ -14,7 +14,6 @@ func hasUser(b *types.Build) bool { return b.Config != nil && b.Config.User != "
 // ResolveWithUser is Resolve for a build whose Config has the image's user and working directory. It pulls an image again if an earlier
 // release has cached it without them. Errors: those of Resolve; ErrUnsupported if a node of such a release has just pulled it.
 func (c *Cache) ResolveWithUser(ctx context.Context, ref string, by Caller) (types.Template, types.Build, error) {
-	deadline := c.pullDeadline()
 	t, b, err := c.Resolve(ctx, ref, by)
 	if err != nil || hasUser(&b) {
 		return t, b, err
@@ -31,7 +30,7 @@ func (c *Cache) ResolveWithUser(ctx context.Context, ref string, by Caller) (typ
 		if err != nil {
 			return t, b, err
 		}
-		if t, b, err = c.await(ctx, k, p.Build, deadline); err != nil || hasUser(&b) {
+		if t, b, err = c.await(ctx, k, p.Build); err != nil || hasUser(&b) {
 			return t, b, err
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // leaverGrace is how long a leaving member has to read the response before its connections are closed.
@@ -278,7 +279,8 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 	if m.Role != types.RoleNode {
 		return nil, wire.ToConnectError(errdefs.Deniedf("only nodes can list templates: %s is not a node", m))
 	}
-	all, err := ms.templates.Recent(ctx)
+	has := ms.cluster.Nodes.Images(types.NodeID(m.ID))
+	all, err := ms.templates.Select(ctx, templates.UsingAny(has)...)
 	if err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("list templates for %s: %w", m, err))
 	}
@@ -288,7 +290,7 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 	}
 	sum := sha256.New()
 	_, _ = sum.Write(resp.GetCeilings()) // never fails
-	for _, t := range startable(all, ms.cluster.Nodes.Images(types.NodeID(m.ID))) {
+	for _, t := range startable(all, has) {
 		text, err := json.Marshal(t)
 		if err != nil {
 			return nil, wire.ToConnectError(fmt.Errorf("encode template %s: %w", t.ID, err))

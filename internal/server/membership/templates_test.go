@@ -17,7 +17,7 @@ import (
 func TestTemplates(t *testing.T) {
 	c := newJoinCluster(t)
 	now := time.Now().UTC()
-	err := c.Records.CreateTemplate(t.Context(), types.Template{
+	err := c.Templates.Records.CreateTemplate(t.Context(), types.Template{
 		ID: "other0template0id000", Names: []string{"other"}, Tags: map[string]types.Tag{
 			"default": {BuildID: "b1", At: now}, "warm": {BuildID: "b2", At: now}, "next": {BuildID: "b3", At: now}, "away": {BuildID: "b4", At: now},
 		},

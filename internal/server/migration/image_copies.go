@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // relistAfter is the maximum age of the listing of the bucket's images.
@@ -46,7 +47,7 @@ func (mg *Migrator) UnrecordedImages(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := mg.templates.Records.Templates(ctx)
+	all, err := mg.templates.Select(ctx, templates.UsingAny(imagesOf(copies))...)
 	if err != nil {
 		return nil, fmt.Errorf("read the templates: %w", err)
 	}
@@ -121,7 +122,7 @@ func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copie
 	if len(copies) == 0 || mg.cluster.MayDelete(ctx) != nil {
 		return nil //nolint:nilerr // the listing has succeeded
 	}
-	all, err := mg.templates.Records.Templates(ctx)
+	all, err := mg.templates.Select(ctx, templates.UsingAny(imagesOf(copies))...)
 	if err != nil {
 		return fmt.Errorf("read the templates: %w", err)
 	}

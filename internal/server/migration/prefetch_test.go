@@ -68,7 +68,7 @@ func TestCreateFetches(t *testing.T) {
 func TestTemplateSelector(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	c.Join(t, servertest.NewNode("bbbbbb"))
-	if _, err := c.Records.UpdateTemplate(t.Context(), servertest.BaseID, func(tpl *types.Template) error {
+	if _, err := c.Templates.Records.UpdateTemplate(t.Context(), servertest.BaseID, func(tpl *types.Template) error {
 		tpl.NodeSelector = "cloister.dev/node=bbbbbb"
 		return nil
 	}); err != nil {

@@ -49,6 +49,8 @@ type Job struct {
 	checkpoint string
 	// copies is set for jobEvict. It has the number of nodes that should have each image, or -1 for all.
 	copies map[string]int
+	// tightCopies replaces copies on a node that is nearly full.
+	tightCopies map[string]int
 	// storable is set for jobEvict. It has the images that Node may move to the bucket.
 	storable map[string]buildRef
 }

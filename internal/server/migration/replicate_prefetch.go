@@ -5,6 +5,18 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
+// templateKeys selects the templates that can affect a plan.
+func (v *copyView) templateKeys() []templates.Key {
+	keys := append(templates.UsingAny(v.bucket.Complete), templates.With(templates.Placed))
+	keys = append(keys, templates.UsingAny(v.popular)...)
+	for i := range v.nodes {
+		if n := &v.nodes[i]; v.limits.TemplatePlacement != 0 || n.lowDisk || n.leaving || n.ephemeral() {
+			keys = append(keys, templates.UsingAny(n.has)...)
+		}
+	}
+	return keys
+}
+
 // prefetches plans the prefetching of templates and snapshots.
 func (p *copyPlan) prefetches() {
 	for i := range p.templates {
@@ -62,6 +74,9 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
 		return true // there is no source to copy from
 	}
 	want, unsafe := p.wanted(t), !p.isBuildSafe(b)
+	if p.yields(t, &b) && p.yielded(b.ImageDigest) {
+		want = 0
+	}
 	for i := range p.nodes {
 		n := &p.nodes[i]
 		if !n.canTake(t, b, from) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
@@ -49,6 +50,10 @@ type Replication struct {
 	evacuations map[types.NodeID]*nodev1.EvacuationProgress
 	// finished has capacity 1. It is signaled when a job that an evacuation may wait for has succeeded.
 	finished chan struct{}
+	// yielded has the digests for copyView.yielded.
+	yielded sync.Map
+	// evicting serializes the evictions of each node. It is acquired before mu.
+	evicting keylock.Set[types.NodeID]
 }
 
 func newCopies() *Replication {
@@ -196,12 +201,16 @@ func (mg *Migrator) runReplicas(ctx context.Context) {
 }
 
 func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, error) {
-	templates, err := mg.templates.Recent(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read the templates: %w", err)
-	}
+	v := mg.clusterView(now)
+	var err error
+	v.templates, err = mg.templates.Select(ctx, v.templateKeys()...)
+	return v, err
+}
+
+// clusterView returns a view without templates.
+func (mg *Migrator) clusterView(now time.Time) *copyView {
 	v := &copyView{
-		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), templates: templates, limits: mg.cluster.Limits,
+		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
 		pointed: mg.cluster.Index.WithRecoveryPoints(), points: mg.cluster.Points.All(), sandbox: mg.cluster.Index.Get, homeOf: mg.cluster.HomeOf,
 		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(), outliveNode: mg.volumes.OutliveNode,
@@ -221,6 +230,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 		}
 	}
 	v.stored, v.writing, v.copying = mg.cluster.Records.StoredFor(mg.cluster.Started, now), maps.Clone(p.writing), maps.Clone(p.copying)
+	v.yielded = func(digest string) bool { _, ok := p.yielded.Load(digest); return ok }
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
@@ -228,7 +238,7 @@ func (mg *Migrator) copyView(ctx context.Context, now time.Time) (*copyView, err
 			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).StoresCauses,
 		})
 	}
-	return v, nil
+	return v
 }
 
 func (mg *Migrator) runJob(ctx context.Context, j Job) {
@@ -255,7 +265,7 @@ func (mg *Migrator) runJob(ctx context.Context, j Job) {
 	case jobSyncImages:
 		err = mg.syncImages(work)
 	case jobEvict:
-		err = mg.evictImages(work, j)
+		_, err = mg.evictImages(work, j, 0)
 	case jobPrefetch:
 		err = mg.CopyBuild(work, j)
 	case jobDeleteStored:

@@ -88,6 +88,8 @@ type copyView struct {
 	// bucket has the evicted images. upgraded means that every node can fetch them.
 	bucket   cluster.BucketImages
 	upgraded bool
+	// yielded reports whether an image was evicted in spite of the default placement.
+	yielded func(digest string) bool
 	// skip reports whether a job is in flight or in backoff.
 	skip func(key string) bool
 }

@@ -224,7 +224,7 @@ func isPermanent(err error) bool {
 
 // evacuateBuilds copies the templates and snapshots that only this node has to other nodes, and describes those that failed.
 func (ns *Manager) evacuateBuilds(ctx context.Context, node types.NodeID) (left []string) {
-	all, err := ns.templates.Records.Templates(ctx)
+	all, err := ns.templates.Select(ctx, templates.UsingAny(ns.cluster.Nodes.Images(node))...)
 	if err != nil {
 		return []string{"the templates cannot be read: " + err.Error()}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // DefaultsChange lists the defaults of a project to update. A nil field is left unchanged, and an empty one is removed.
@@ -97,7 +98,7 @@ func (ps *Manager) loadDefaults(ctx context.Context) error {
 	if len(all) > 0 || len(ps.cluster.Nodes.List(time.Now())) > 0 {
 		return nil
 	}
-	if built, err := ps.templates.Records.Templates(ctx); err != nil || len(built) > 0 {
+	if built, err := ps.templates.Count(ctx, templates.All()); err != nil || built > 0 {
 		return err
 	}
 	return ps.storeDefaults(ctx, "", initialDefaults()) // the cluster is new

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 const (
@@ -126,7 +127,7 @@ func (m *Manager) collectTemplates(ctx context.Context) error {
 	m.mu.Unlock()
 	delete(stale, keyRestore)
 	complete := !m.cfg.Cluster.Nodes.HasUnseen()
-	all, listErr := m.cfg.Templates.Recent(ctx)
+	all, listErr := m.cfg.Templates.Select(ctx, templates.All())
 	busy, err := m.inUse(ctx)
 	if err := cmp.Or(listErr, err, m.cfg.Cluster.MayDelete(ctx)); err != nil {
 		return err

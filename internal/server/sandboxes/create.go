@@ -98,8 +98,9 @@ type createSpec struct {
 	request scheduler.Request
 	msg     *agentv1.CreateRequest
 	// template and build identify the sandbox's source.
-	template types.TemplateID
-	build    string
+	template   types.TemplateID
+	build      string
+	imageBytes int64
 	// volumes are reserved for the sandbox until the outcome is known.
 	volumes   volumes.Reservation
 	injection injection.Spec
@@ -150,7 +151,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	ask.Only, ask.MadeOn, msg.Volumes = vols.Node, ask.MadeOn.WithMounts(vols.Mounts), wire.MountsToWire(vols.Mounts)
 	place := createQuota(msg)
 	place.Reserve = req.Reserve
-	return createSpec{quota: place, request: ask, msg: msg, template: template.ID, build: build.ID, volumes: *vols, injection: inject}, nil
+	return createSpec{quota: place, request: ask, msg: msg, template: template.ID, build: build.ID, imageBytes: build.ImageBytes, volumes: *vols, injection: inject}, nil
 }
 
 func (c *Manager) resolveTemplate(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -82,6 +84,10 @@ func (c *Manager) dispatch(ctx context.Context, candidates []types.NodeID, o *cr
 	timeout := c.cluster.Limits.CreateDeadline
 	if o.msg.GetCheckpointId() != "" {
 		timeout = o.request.Resources.SaveTimeout(timeout)
+	}
+	if slices.ContainsFunc(candidates, func(n types.NodeID) bool { return c.cluster.Nodes.Lacks(n, o.msg.GetImageDigest()) }) {
+		const slowTransfer = 20 << 20 // bytes per second
+		timeout += time.Duration(o.imageBytes/slowTransfer) * time.Second
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -1,12 +1,15 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
@@ -48,13 +51,15 @@ func (c *Manager) Status(ctx context.Context) (Status, error) {
 		}
 		ctx, scope = types.InCluster(ctx), types.Scope{}
 	}
-	templates, err := c.templates.OwnTemplates(ctx)
-	if err != nil {
+	count, countErr := c.templates.Count(ctx, templates.VisibleIn(scope))
+	saved, err := c.templates.Select(ctx, templates.With(templates.Checkpointed))
+	saved = slices.DeleteFunc(saved, func(t types.Template) bool { return !scope.Sees(t.Project) })
+	if err := cmp.Or(countErr, err); err != nil {
 		return Status{}, fmt.Errorf("count templates: %w", err)
 	}
 	s := Status{
-		About: c.cluster.About, StartedAt: c.cluster.Started, Project: scope.Project(), Templates: len(templates), Sandboxes: c.cluster.Index.States(scope), Here: here,
-		NodeSummary: c.nodeSummary(), Outdated: listOutdated(c.cluster, scope, asked, templates), Waiting: c.cluster.Queue.Summary(scope),
+		About: c.cluster.About, StartedAt: c.cluster.Started, Project: scope.Project(), Templates: count, Sandboxes: c.cluster.Index.States(scope), Here: here,
+		NodeSummary: c.nodeSummary(), Outdated: listOutdated(c.cluster, scope, asked, saved), Waiting: c.cluster.Queue.Summary(scope),
 	}
 	s.Ready = s.Nodes[types.NodeReady] > 0 && (c.cluster.About.Ready == nil || c.cluster.About.Ready())
 	if scope.SeesHosts() {

@@ -15,6 +15,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 const (
@@ -55,18 +56,10 @@ func (c *Manager) runSweeps(ctx context.Context) {
 
 // SweepAll deletes the orphaned checkpoints and images of the connected nodes.
 func (c *Manager) SweepAll(ctx context.Context) {
-	// Only a node with other checkpoints than these needs its own read of all templates.
-	recorded := map[string]bool{}
-	all, _ := c.templates.Records.Templates(ctx) // that read reports the error
-	for i := range all {
-		for _, b := range all[i].Builds {
-			recorded[b.ID] = true
-		}
-	}
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
 			held := slices.Collect(maps.Keys(c.cluster.Nodes.Images(n.ID)))
-			c.sweepOrLog(ctx, sweepJob{node: n.ID, checkpoints: slices.DeleteFunc(held, func(id string) bool { return recorded[id] })})
+			c.sweepOrLog(ctx, sweepJob{node: n.ID, checkpoints: held})
 		}
 	}
 }
@@ -88,7 +81,7 @@ func (c *Manager) orphaned(ctx context.Context, checkpoints []string) (map[strin
 	if len(left) == 0 {
 		return left, nil
 	}
-	all, err := c.templates.Records.Templates(ctx)
+	all, err := c.templates.Select(ctx, templates.UsingAny(left)...)
 	if err != nil {
 		return nil, fmt.Errorf("read the templates: %w", err)
 	}

@@ -72,6 +72,12 @@ type Request struct {
 	Image string
 	// Fetch means that a node that lacks the image can fetch it.
 	Fetch bool
+	// Holders are the indexes in Snapshot.Nodes of nodes that have the image. A strategy that scores nodes adds them to its sample.
+	Holders []int
+	// Sample, if larger, replaces the policy's.
+	Sample int
+	// IgnoreDiskPressure accepts nodes that lack disk space.
+	IgnoreDiskPressure bool
 	// MadeOn describes the node that wrote the sandbox's checkpoint. Nil accepts any node.
 	MadeOn *types.Compatibility
 	// Selector must match the node's labels.

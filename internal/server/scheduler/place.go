@@ -32,6 +32,7 @@ type Decision struct {
 func Place(s Snapshot, r Request) Decision {
 	s.Policy.Strategy = cmp.Or(r.Strategy, s.Policy.Strategy)
 	policy := rules{s.Policy.WithDefaults()}
+	policy.Sample = max(policy.Sample, r.Sample)
 	c := collector{policy: &policy, keep: maxExplained, fits: make([]Verdict, 0, min(policy.Sample, len(s.Nodes)))}
 	steps, skip := newWalk(len(s.Nodes), &policy.Policy, &r), -1
 	if policy.Strategy == Sticky && r.Previous > 0 && r.Previous <= len(s.Nodes) {
@@ -50,6 +51,7 @@ func Place(s Snapshot, r Request) Decision {
 			next = i + 1
 		}
 		if len(c.fits) == policy.Sample {
+			c.addHolders(s.Nodes, &r)
 			break
 		}
 	}
@@ -97,6 +99,19 @@ func (c *collector) add(v Verdict) {
 	}
 	if len(c.refused) < c.keep {
 		c.refused = append(c.refused, v)
+	}
+}
+
+// addHolders adds the nodes with the image that a full sample has missed.
+func (c *collector) addHolders(nodes []Node, r *Request) {
+	if c.policy.Strategy.ordered() {
+		return
+	}
+	for _, i := range r.Holders {
+		v := c.policy.evaluate(&nodes[i], r)
+		if v.Rejection == Accepted && v.Problem == "" && !slices.ContainsFunc(c.fits, func(other Verdict) bool { return other.Node == v.Node }) {
+			c.fits = append(c.fits, v)
+		}
 	}
 }
 

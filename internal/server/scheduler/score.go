@@ -40,7 +40,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		v.Rejection, v.Taint = Tainted, taint
 	case tooLarge(r.Resources, v.Limit, n.DiskPressure != ""):
 		v.Rejection = TooLarge
-	case n.DiskPressure != "":
+	case n.DiskPressure != "" && !r.IgnoreDiskPressure:
 		v.Rejection, v.Pressure = NoDisk, n.DiskPressure
 	case !hasImage && !r.Fetch:
 		v.Rejection = NoImage

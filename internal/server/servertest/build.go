@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,9 @@ type builds struct {
 	tags map[string]string
 	// refs has the templates for which the node has built each image.
 	refs map[string][]string
+	// layers are those of every image in the registry. hasLayers means that the node has cached them.
+	layers    []*agentv1.ImageLayer
+	hasLayers bool
 	// unreachable makes every build from a registry fail immediately.
 	unreachable bool
 }
@@ -130,7 +134,31 @@ func (nb *NodeBuilds) ResolveImage(_ context.Context, req *agentv1.ResolveImageR
 	case digest == "":
 		return nil, connect.NewError(connect.CodeNotFound, errors.New("the registry has no such image"))
 	}
-	return &agentv1.ResolveImageResponse{Digest: digest}, nil
+	return &agentv1.ResolveImageResponse{Digest: digest, Layers: nb.builds.layers}, nil
+}
+
+// SetLayers gives the registry's images a layer, which the node has cached or lacks.
+func (nb *NodeBuilds) SetLayers(cached bool) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	nb.builds.layers, nb.builds.hasLayers = []*agentv1.ImageLayer{{Digest: "sha256:1a", Bytes: 1}}, cached
+}
+
+// EstimatePull implements agent.v1.
+func (nb *NodeBuilds) EstimatePull(context.Context, *agentv1.EstimatePullRequest) (*agentv1.EstimatePullResponse, error) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	if nb.builds.hasLayers {
+		return &agentv1.EstimatePullResponse{}, nil
+	}
+	return &agentv1.EstimatePullResponse{DownloadBytes: 1}, nil
+}
+
+// SetResult sets fields of a build's result. Call it before FinishBuild.
+func (nb *NodeBuilds) SetResult(id string, fields *agentv1.GetBuildResponse) {
+	nb.mu.Lock()
+	defer nb.mu.Unlock()
+	proto.Merge(nb.builds.byID[id], fields)
 }
 
 // SetDescription sets the response of DescribeImage for a source or digest.
@@ -229,7 +257,7 @@ func (nb *NodeBuilds) FinishBuild(id, digest, failure string) {
 	nb.mu.Lock()
 	defer nb.mu.Unlock()
 	b := nb.builds.byID[id]
-	b.State, b.Progress, b.ImageDigest, b.ImageBytes, b.Error = agentv1.BuildState_BUILD_STATE_READY, 1, digest, 1<<20, failure
+	b.State, b.Progress, b.ImageDigest, b.ImageBytes, b.Error = agentv1.BuildState_BUILD_STATE_READY, 1, digest, cmp.Or(b.GetImageBytes(), 1<<20), failure
 	for _, req := range nb.builds.asked {
 		if req.GetBuildId() == id && failure == "" {
 			nb.builds.refs[digest] = append(nb.builds.refs[digest], req.GetTemplateId())

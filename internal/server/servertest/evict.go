@@ -20,8 +20,10 @@ func (n *Node) Images() []string {
 }
 
 // ListUnusedImages implements agent.v1. Every image is unused.
-func (n *Node) ListUnusedImages(context.Context, *agentv1.ListUnusedImagesRequest) (*agentv1.ListUnusedImagesResponse, error) {
-	return &agentv1.ListUnusedImagesResponse{ImageDigests: n.Images()}, nil
+func (n *Node) ListUnusedImages(_ context.Context, req *agentv1.ListUnusedImagesRequest) (*agentv1.ListUnusedImagesResponse, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return &agentv1.ListUnusedImagesResponse{ImageDigests: n.imageDigests(), Tight: n.lowDisk() && req.GetNeedBytes() > 0}, nil
 }
 
 // EvictImage implements agent.v1. It requests no confirmations, so tests see every mistake of the server.

@@ -18,15 +18,15 @@ import (
 )
 
 // MustBuild builds a template successfully and returns the build.
-func MustBuild(t *testing.T, c *Cluster, name, digest string) types.Build {
-	t.Helper()
-	_, b, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: name, Recipe: RecipeFrom("a")})
+func MustBuild(tb testing.TB, c *Cluster, name, digest string) types.Build {
+	tb.Helper()
+	_, b, err := c.Templates.BuildTemplate(tb.Context(), templates.BuildSpec{Name: name, Recipe: RecipeFrom("a")})
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	c.Node.FinishBuild(b.ID, digest, "")
-	if _, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID}); err != nil {
-		t.Fatal(err)
+	if _, err := c.Templates.GetBuild(tb.Context(), templates.BuildQuery{ID: b.ID}); err != nil {
+		tb.Fatal(err)
 	}
 	return b
 }

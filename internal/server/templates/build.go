@@ -281,7 +281,7 @@ func (c *Manager) mergeOrBegin(ctx context.Context, t types.Template, next *task
 	if next.queued, err = c.beginBuild(&t, next); err != nil {
 		return t, types.Build{}, err
 	}
-	t, b, err := c.markStarted(ctx, t.ID, next.message)
+	t, b, err := c.markStarted(ctx, t.ID, next.message, next.origin)
 	if err != nil {
 		c.Builds.end(next.build)
 		return t, b, err
@@ -293,7 +293,7 @@ func (c *Manager) mergeOrBegin(ctx context.Context, t types.Template, next *task
 // beginBuild takes a build slot, and reserves the disk of the build's sandbox in the project's quota. A queued build does both later.
 func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err error) {
 	b, _ := t.Build(next.build)
-	queued, err = c.Builds.begin(next.build, t.Project, t.ID, next.weight())
+	queued, err = c.Builds.begin(next.build, t.Project, t.ID, next.weight(), isPlain(next.message) && !next.message.GetInstallTools())
 	if err != nil || belongsToCluster(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
 		return queued, err
 	}
@@ -316,8 +316,12 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 		return task{}, err
 	}
 	substitutable := r.fromDefaultBase() && !IsImage(&t)
+	repeatable := r.RegistryUsername+r.RegistryPassword == "" && len(r.RunEnv) == 0 && !belongsToCluster(&t)
 	r = c.withLogin(&t, r)
 	next := task{template: t.ID, build: id, message: r.message(t.ID, id), files: filesOf(r.Steps)}
+	if repeatable {
+		next.origin = &types.Origin{By: r.By}
+	}
 	engine := t.Engine
 	if next.message.Shared = belongsToCluster(&t); !next.message.GetShared() { // no default applies to a template of all projects
 		if engine, err = c.cluster.EngineFor(t.Project, t.EngineName()); err != nil {
@@ -327,9 +331,9 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 	next.message.Cache, next.message.Engine = string(t.Project), string(engine)
 	next.message.Sdk, next.message.BuildEnv = r.SDK, c.cluster.Defaults.Of(t.Project).BuildEnv
 	next.message.Egress = wire.EgressToWire(c.cluster.Ceilings.Of(t.Project).Narrow(t.Egress))
+	var base types.Build
 	if r.FromTemplate != "" {
-		base, err := c.baseOf(ctx, t, id, r.FromTemplate)
-		if err != nil {
+		if base, err = c.baseOf(ctx, t, id, r.FromTemplate); err != nil {
 			return task{}, err
 		}
 		next.message.BaseImageDigest, next.message.BaseGuest, next.message.BaseConfig = base.ImageDigest, wire.GuestToWire(base.Guest), wire.ConfigToWire(&base)
@@ -342,8 +346,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 			next.substitute = &b
 		}
 	}
-	release, err := c.pinFiles(next.files)
-	next.release = release
+	next.release, err = c.pinInputs(next.files, base.ID)
 	return next, err
 }
 
@@ -402,13 +405,13 @@ func (r Recipe) message(t types.TemplateID, id string) *agentv1.BuildRequest {
 }
 
 // markStarted records that an announced build is running.
-func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, msg *agentv1.BuildRequest) (types.Template, types.Build, error) {
+func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, msg *agentv1.BuildRequest, origin *types.Origin) (types.Template, types.Build, error) {
 	t, err := c.changeTemplate(ctx, id, func(t *types.Template) error {
 		return changeBuild(t, msg.GetBuildId(), func(b *types.Build) error {
 			if b.State != types.BuildWaiting {
 				return errdefs.Conflictf("build %s is %s; request a new build", b.ID, b.State)
 			}
-			b.State, b.Sources = types.BuildBuilding, msg.GetSources()
+			b.State, b.Sources, b.Origin = types.BuildBuilding, msg.GetSources(), origin
 			b.StartCommand, b.ReadyCommand = msg.GetStartCommand(), msg.GetReadyCommand()
 			if msg.GetStartGuest() != nil {
 				g := wire.GuestFromWire(msg.GetStartGuest())
@@ -432,22 +435,20 @@ func changeBuild(t *types.Template, id string, change func(*types.Build) error) 
 
 // launch queues a build for Run. If the build needs no preparation, launch first sends it to a node, so that the caller sees a rejection.
 func (c *Manager) launch(ctx context.Context, t task) error {
-	if len(t.files) == 0 && t.substitute == nil {
-		node, err := c.nodeFor(t.message)
-		if err != nil {
+	if len(t.files) > 0 || t.substitute != nil || c.inspect(ctx, &t) {
+		c.Builds.start(t)
+		return nil
+	}
+	node, err := c.place(ctx, &t)
+	if err != nil {
+		return err
+	}
+	if !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
+		if err := c.send(ctx, node, t.message); err != nil {
 			return err
 		}
-		if !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
-			if err := c.send(ctx, node, t.message); err != nil {
-				return err
-			}
-			t.message = nil
-		}
+		t.message = nil
 	}
-	select {
-	case c.Builds.queue <- t:
-		return nil
-	default: // the queue has a slot for every running build
-		return errdefs.Exhaustedf("too many builds are running; retry when one has finished")
-	}
+	c.Builds.start(t)
+	return nil
 }

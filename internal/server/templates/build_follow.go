@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -41,10 +42,8 @@ type Build struct {
 func (b Build) ended() bool { return b.State == types.BuildReady || b.State == types.BuildFailed }
 
 const (
-	// maxFollowed limits the builds that are followed concurrently, including those of an earlier process.
-	maxFollowed = 64
-	followWait  = 10 * time.Second
-	retryAfter  = time.Second
+	followWait = 10 * time.Second
+	retryAfter = time.Second
 	// buildDeadline limits the time from start to finish, and announceDeadline the time from announcement to start.
 	buildDeadline    = 4 * time.Hour
 	announceDeadline = 2 * time.Hour
@@ -194,7 +193,7 @@ func (bd *builder) findBuild(ctx context.Context, id string) (types.Template, ty
 			return t, b, nil
 		}
 	}
-	all, err := bd.Records.Templates(ctx)
+	all, err := bd.Select(ctx, Using(id), withAlias(id))
 	if err != nil {
 		return types.Template{}, types.Build{}, fmt.Errorf("find build %.80q: %w", id, err)
 	}
@@ -228,14 +227,19 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 		b.Result = types.Build{
 			ID: id, ImageDigest: w.GetImageDigest(), ImageBytes: w.GetImageBytes(), Source: w.GetSource(), Guest: wire.GuestFromWire(w.GetGuest()), Config: wire.ConfigFromWire(w.GetConfig()),
 			StartCommand: w.GetStartCommand(), ReadyCommand: w.GetReadyCommand(), Resources: wire.ResourcesFromWire(w.GetResources()),
-			Engine: types.Engine(w.GetEngine()),
+			Engine: types.Engine(w.GetEngine()), AddedBytes: w.AddedBytes, Parts: partsOf(w),
+		}
+		if source, err := imagename.Parse(w.GetOrigin()); err == nil && source.Pinned() {
+			b.Result.Origin = &types.Origin{Source: source.String(), Tools: w.GetOriginTools()}
 		}
 		if p := w.GetCheckpoint(); p != nil {
 			b.Result.Checkpoint, b.Result.CheckpointBytes, b.checkpoint = wire.CheckpointKind(p.GetKind()), p.GetBytes(), p.GetId()
 			b.Result.MadeOn = bd.cluster.Nodes.Compatibility(node).Public()
 		}
 	case agentv1.BuildState_BUILD_STATE_FAILED:
-		b.State = types.BuildFailed
+		if b.State = types.BuildFailed; w.GetRetryAfter() != nil {
+			b.Result.RetryAt = time.Now().UTC().Add(w.GetRetryAfter().AsDuration())
+		}
 	case agentv1.BuildState_BUILD_STATE_BUILDING, agentv1.BuildState_BUILD_STATE_UNSPECIFIED:
 	}
 	return b, nil
@@ -332,9 +336,10 @@ func recordEnd(t *types.Template, end Build, now time.Time) error {
 			return errDone
 		}
 		b.State, b.Error, b.FailedStep, b.FinishedAt = end.State, end.Error, end.FailedStep, now
+		b.RetryAt, b.Origin = end.Result.RetryAt, originOf(b, &end)
 		if end.State == types.BuildReady {
 			b.ImageDigest, b.ImageBytes, b.Source, b.Guest = end.Result.ImageDigest, end.Result.ImageBytes, end.Result.Source, end.Result.Guest
-			b.Config, b.Engine = end.Result.Config, end.Result.Engine
+			b.Config, b.Engine, b.AddedBytes, b.Parts = end.Result.Config, end.Result.Engine, end.Result.AddedBytes, end.Result.Parts
 			b.Checkpoint, b.CheckpointBytes, b.MadeOn = end.Result.Checkpoint, end.Result.CheckpointBytes, end.Result.MadeOn
 			b.StartCommand = cmp.Or(end.Result.StartCommand, b.StartCommand)
 			b.ReadyCommand = cmp.Or(end.Result.ReadyCommand, b.ReadyCommand)

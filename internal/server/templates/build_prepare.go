@@ -17,8 +17,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
 // prepare resolves the base image, sends the uploads to a node, and starts the build there.
@@ -44,7 +42,10 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 	}
 	ceiling := bd.cluster.Ceilings.Of(bd.Builds.get(t.build).project) // it may have changed while the build was queued
 	t.message.Egress = wire.EgressToWire(ceiling.Narrow(wire.EgressFromWire(t.message.GetEgress())))
-	node, err := bd.nodeFor(t.message)
+	node, err := bd.place(ctx, &t)
+	if err == nil {
+		err = bd.awaitRoom(ctx, node, t.build)
+	}
 	if err != nil {
 		return err
 	}
@@ -63,40 +64,15 @@ func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) erro
 	if !bd.cluster.Nodes.Lacks(node, digest) {
 		return nil
 	}
-	all, err := bd.Records.Templates(ctx)
+	all, err := bd.Select(ctx, Using(digest))
 	if err != nil {
 		return fmt.Errorf("find the base template: %w", err)
 	}
 	owner := t.template // a node retains an image only for a template
-	for i := range all {
-		if usesImage(all[i:i+1], digest) {
-			owner = all[i].ID
-		}
+	if len(all) > 0 {
+		owner = all[len(all)-1].ID
 	}
 	return bd.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: digest, TemplateId: string(owner)})
-}
-
-// nodeFor chooses the node for a build.
-func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (types.NodeID, error) {
-	engine := types.Engine(msg.GetEngine())
-	ask := scheduler.Request{Project: types.ParseProject(msg.GetCache()), Image: msg.GetBaseImageDigest(), Engine: engine.NodeCapability()}
-	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // no other project's sandboxes depend on the result then
-	extended := slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool { return recipe.IsExtended(s.GetType()) })
-	buildOnly := msg.GetSdk() && slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool {
-		return recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.SetsBuildOnly(msg.GetBuildEnv())
-	})
-	if rules := msg.GetEgress() != nil; rules || extended || buildOnly { // an older node would ignore the rules, reject the steps, or retain the variables
-		ask.MadeOn = &types.Compatibility{NeedsFilter: rules, NeedsStages: extended, NeedsBuildEnv: buildOnly}
-	}
-	decision := bd.cluster.Nodes.Place(ask, time.Now())
-	if len(decision.Candidates) == 0 && !engine.RunsBuildSteps() && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
-		ask.Engine = ""
-		decision = bd.cluster.Nodes.Place(ask, time.Now())
-	}
-	if len(decision.Candidates) == 0 {
-		return "", errdefs.Unavailablef("no node can build: %s", decision.Explain(cluster.MaxExplained))
-	}
-	return decision.Candidates[0], nil
 }
 
 // send starts a build on a node and records the node.
@@ -198,10 +174,12 @@ func filesOf(steps []recipe.Step) []string {
 	return out
 }
 
-// pinFiles protects uploads from deletion until release is called.
-func (bd *builder) pinFiles(files []string) (release func(), err error) {
+// pinInputs protects uploads and a base build from deletion until release is called.
+func (bd *builder) pinInputs(files []string, base string) (release func(), err error) {
 	var held []string
+	bd.pins.add(base, 1)
 	release = func() {
+		bd.pins.add(base, -1)
 		for _, f := range held {
 			bd.uploads.files.Unpin(f)
 		}

@@ -1,6 +1,7 @@
 package templates
 
 import (
+	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -12,7 +13,7 @@ import (
 
 // A build that finds no slot waits in the server's memory. A free slot goes to the project with the fewest running builds.
 const (
-	// queuedPerSlot is the queue's capacity for each slot. A build counts once for each queueUnit bytes of its recipe.
+	// queuedPerSlot is the queue's capacity for each slot of one node. A build counts once for each queueUnit bytes of its recipe.
 	queuedPerSlot = 100
 	queueUnit     = 64 << 10
 )
@@ -31,23 +32,29 @@ func (b *Builds) usage(measure func(*tracked) int) (own map[types.Project]int, a
 	return own, all
 }
 
-func slotsOf(t *tracked) int {
-	if t.queued > 0 {
-		return 0
-	}
-	return 1
+// limit returns the number of slots in each lane.
+func (b *Builds) limit() int { return b.perNode * max(1, b.nodes()) }
+
+// running counts the slots that are taken in a lane. It requires mu.
+func (b *Builds) running(pull bool) (own map[types.Project]int, all int) {
+	return b.usage(func(t *tracked) int {
+		if t.queued > 0 || t.pull != pull {
+			return 0
+		}
+		return 1
+	})
 }
 
 // admit returns 0 if the project gets a slot, and the weight if the build must wait. It requires mu. Errors: ErrExhausted.
-func (b *Builds) admit(of types.Project, weight int) (queued int, err error) {
-	running, all := b.usage(slotsOf)
-	if cluster.WithinShare(running[of], all, b.limit) {
+func (b *Builds) admit(of types.Project, weight int, pull bool) (queued int, err error) {
+	running, all := b.running(pull)
+	if cluster.WithinShare(running[of], all, b.limit()) {
 		return 0, nil
 	}
 	if weight == 0 {
 		return 0, errdefs.Exhaustedf("project %s is running %d builds, which is its share of the cluster; retry when a build has finished", of, running[of])
 	}
-	if own, total := b.usage(func(t *tracked) int { return t.queued }); !cluster.WithinShare(own[of], total, b.limit*queuedPerSlot) {
+	if own, total := b.usage(func(t *tracked) int { return t.queued }); !cluster.WithinShare(own[of], total, b.perNode*queuedPerSlot) {
 		return 0, errdefs.Exhaustedf("project %s has filled its share of the build queue; retry when a build has finished", of)
 	}
 	return weight, nil
@@ -71,21 +78,52 @@ func (b *Builds) promote() {
 		}
 		return canceled
 	})
+	b.fill(true)
+	b.fill(false)
+}
+
+// fill gives the free slots of a lane to waiting builds. It requires mu.
+func (b *Builds) fill(pull bool) {
 	for len(b.waiting) > 0 {
-		running, all := b.usage(slotsOf)
-		load := func(t task) int { return running[b.known[t.build].project] }
-		next := slices.MinFunc(b.waiting, func(x, y task) int { return load(x) - load(y) }) // the first of equals
-		if !cluster.WithinShare(load(next), all, b.limit) {
+		running, all := b.running(pull)
+		next, load := -1, math.MaxInt
+		for i := range b.waiting {
+			if t := b.known[b.waiting[i].build]; t.pull == pull && running[t.project] < load {
+				next, load = i, running[t.project]
+			}
+		}
+		if next < 0 || !cluster.WithinShare(load, all, b.limit()) {
 			return
 		}
-		select {
-		case b.queue <- next:
-		default:
-			return // canceled tasks fill the channel; each calls end
-		}
-		b.known[next.build].queued = 0
-		b.waiting = slices.DeleteFunc(b.waiting, func(t task) bool { return t.build == next.build })
+		b.known[b.waiting[next].build].queued = 0
+		b.handOver(b.waiting[next])
+		b.waiting = slices.Delete(b.waiting, next, next+1)
 	}
+}
+
+// start passes a build that has a slot to Run.
+func (b *Builds) start(t task) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.handOver(t)
+}
+
+// handOver requires mu.
+func (b *Builds) handOver(t task) {
+	b.ready = append(b.ready, t)
+	select {
+	case b.started <- struct{}{}:
+	default:
+	}
+}
+
+// take returns the builds to run, including those for which a new node has brought slots.
+func (b *Builds) take() (ready []task) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.promote()
+	ready, b.ready = b.ready, nil
+	return ready
 }
 
 // holdDisk reserves the disk of a build's sandbox until the build ends.

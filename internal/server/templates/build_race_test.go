@@ -15,20 +15,18 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
-// lateRecords is a store that responds a second late to the next list or update of templates.
+// lateRecords is a store that responds a second late to the next update of a template.
 type lateRecords struct {
 	*servertest.Records
-	list, update atomic.Bool
-}
-
-func (r *lateRecords) Templates(ctx context.Context) ([]types.Template, error) {
-	if r.list.Swap(false) {
-		defer servertest.Sleep(time.Second)
-	}
-	return r.Records.Templates(ctx)
+	update atomic.Bool
+	// start makes the newest build start just before the next update.
+	start atomic.Bool
 }
 
 func (r *lateRecords) UpdateTemplate(ctx context.Context, id types.TemplateID, change func(*types.Template) error) (types.Template, error) {
+	if r.start.Swap(false) {
+		_, _ = r.Records.UpdateTemplate(ctx, id, func(t *types.Template) error { t.Builds[0].State = types.BuildBuilding; return nil })
+	}
 	if r.update.Swap(false) {
 		defer servertest.Sleep(time.Second)
 	}
@@ -58,15 +56,10 @@ func TestStartBuildAsItExpires(t *testing.T) {
 		servertest.Sleep(2 * time.Hour)
 		go func() { _ = c.Templates.Run(t.Context()) }() // it returns when the test ends
 		synctest.Wait()
-		records.list.Store(true)
-		servertest.Sleep(time.Minute + time.Second/2)
-		if _, _, err := c.Templates.StartBuild(t.Context(), "app", b.ID, servertest.RecipeFrom("a")); err != nil {
-			t.Fatal(err)
-		}
-		servertest.Sleep(time.Second)
-		c.Node.FinishBuild(b.ID, "sha256:1", "")
-		if got, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID}); err != nil || got.State != types.BuildReady {
-			t.Errorf("the build is %s: %s, %v", got.State, got.Error, err)
+		records.start.Store(true)
+		servertest.Sleep(time.Minute + time.Second)
+		if got := newest(t, c, "app"); got.ID != b.ID || got.State != types.BuildBuilding {
+			t.Errorf("the build is %s: %s", got.State, got.Error)
 		}
 	})
 }

@@ -39,7 +39,8 @@ func retire(t *types.Template, dropped []types.Build, now time.Time) {
 	}
 }
 
-// pins counts the requests that are about to start a sandbox from each build. Newer builds do not displace such a build.
+// pins counts the requests that are about to start a sandbox from each build. Newer builds do not displace such a build, and its last
+// copy is not evicted. A pinned template ID means that an image of the template is being pulled again.
 type pins struct {
 	mu     sync.Mutex
 	counts map[string]int

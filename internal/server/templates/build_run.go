@@ -25,14 +25,16 @@ type builder struct {
 	*templates
 	uploads *Uploads
 	Builds  *Builds
+	// MakeRoom reports whether a node has the disk space for pulls, and first evicts images if evict is set. Set it before the first request.
+	// Errors: ErrExhausted if the node is under disk pressure.
+	MakeRoom func(ctx context.Context, node types.NodeID, bytes int64, evict bool) (fits bool, err error)
 }
 
 // runBuilds follows builds to completion, including those that an earlier process started. It also expires builds that were announced but
 // never started.
 func (bd *builder) runBuilds(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxFollowed)
-	all, err := bd.Records.Templates(ctx)
+	all, err := bd.Select(ctx, With(traitUnfinished))
 	if err != nil {
 		return fmt.Errorf("find unfinished builds: %w", err)
 	}
@@ -50,18 +52,20 @@ func (bd *builder) runBuilds(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return g.Wait()
-		case next := <-bd.Builds.queue:
-			g.Go(func() error { bd.runTask(ctx, next); return nil })
+		case <-bd.Builds.started:
 		case now := <-tick.C:
 			bd.sweepAnnounced(ctx, now)
 			bd.metered.recount(ctx)
+		}
+		for _, next := range bd.Builds.take() {
+			g.Go(func() error { bd.runTask(ctx, next); return nil })
 		}
 	}
 }
 
 // sweepAnnounced fails the builds that were not started in time.
 func (bd *builder) sweepAnnounced(ctx context.Context, now time.Time) {
-	all, err := bd.Records.Templates(ctx)
+	all, err := bd.Select(ctx, With(traitUnfinished))
 	if err != nil {
 		bd.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "waiting builds not checked for expiry", cluster.ErrAttr(err))
 		return
@@ -80,6 +84,10 @@ func (bd *builder) runTask(ctx context.Context, t task) {
 	defer bd.Builds.end(t.build)
 	if t.release != nil {
 		defer t.release()
+	}
+	if t.finish != nil {
+		t.finish(bd.runUnrecorded(ctx, t))
+		return
 	}
 	if t.message != nil {
 		if err := bd.prepare(ctx, t); err != nil {

@@ -1,6 +1,7 @@
 package templates
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -19,15 +20,18 @@ const maxTracked = 1024
 // Builds tracks the server's work on builds and the node of each build. It is a cache: the node of an evicted build is found again by
 // querying all nodes.
 type Builds struct {
-	// queue passes builds to Run. It has a slot for every running build, so sends never block.
-	queue chan task
-	// limit is the maximum number of concurrent builds and pushes in the cluster.
-	limit int
+	// started is signaled when ready has a task. It has capacity 1.
+	started chan struct{}
+	// perNode is the number of slots that each node adds to each lane. nodes counts the nodes, and is called under mu.
+	perNode int
+	nodes   func() int
 
 	mu    sync.Mutex
 	known map[string]*tracked
-	// waiting has the builds without a slot, oldest first.
-	waiting []task
+	// waiting has the builds without a slot, oldest first. ready has those that Run has yet to take.
+	waiting, ready []task
+	// placed counts the builds that were assigned to nodes.
+	placed int
 }
 
 // task is a build to follow. message is set if the build still has to be prepared and sent to a node.
@@ -45,6 +49,13 @@ type task struct {
 	queued bool
 	// holdDisk reserves the disk of the build's sandbox in the project's quota. It is nil if that is done or unnecessary.
 	holdDisk func() (release func(), err error)
+	// layers are those of the source, if inspected is set and the lookup has succeeded.
+	inspected bool
+	layers    []*agentv1.ImageLayer
+	// origin is set if the server has the credentials to repeat the pull.
+	origin *types.Origin
+	// finish, if set, receives the result of a build that has no record.
+	finish func(Build, error)
 }
 
 // tracked is the in-memory state of one build. step and serverLog describe the server's preparation, which precedes the node's work.
@@ -53,10 +64,13 @@ type tracked struct {
 	// template is empty for a push, and for a build of an earlier process.
 	template types.TemplateID
 	// started means that this process started the build, so project is set.
-	started   bool
-	project   types.Project
-	active    bool
-	queued    int // the build's weight while it waits for a slot
+	started bool
+	project types.Project
+	active  bool
+	queued  int // the build's weight while it waits for a slot
+	// pull selects the lane of pulls, which never wait behind builds.
+	pull      bool
+	assigned  assignment
 	step      string
 	serverLog []wire.LogEntry
 	cancel    context.CancelFunc // cancels the preparation
@@ -67,24 +81,25 @@ type tracked struct {
 	offeredAt time.Time
 }
 
-func newBuilds(most int) *Builds {
-	return &Builds{queue: make(chan task, most), limit: most, known: make(map[string]*tracked)}
+func newBuilds(perNode int, nodes func() int) *Builds {
+	return &Builds{started: make(chan struct{}, 1), perNode: perNode, nodes: nodes, known: make(map[string]*tracked)}
 }
 
 // begin records that a project starts a build. If it reports true, the caller must enqueue the build. A weight of 0 cannot wait.
 // Errors: ErrConflict if it is running already, ErrExhausted.
-func (b *Builds) begin(id string, of types.Project, template types.TemplateID, weight int) (bool, error) {
+func (b *Builds) begin(id string, of types.Project, template types.TemplateID, weight int, pull bool) (bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.known[id]; t != nil && t.active {
 		return false, errdefs.Conflictf("build %s is %s; request a new build", id, types.BuildBuilding)
 	}
-	queued, err := b.admit(of, weight)
+	queued, err := b.admit(of, weight, pull)
 	if err != nil {
 		return false, err
 	}
 	t := b.trackedOf(id)
 	t.active, t.started, t.project, t.template, t.queued = true, true, of, template, queued
+	t.pull = pull
 	return queued > 0, nil
 }
 
@@ -111,7 +126,7 @@ func (b *Builds) trackedOf(id string) *tracked {
 	if t := b.known[id]; t != nil {
 		return t
 	}
-	if len(b.known) >= maxTracked+b.limit+len(b.waiting) {
+	if len(b.known) >= maxTracked+2*b.limit()+len(b.waiting) {
 		maps.DeleteFunc(b.known, func(_ string, t *tracked) bool { return !t.active })
 	}
 	t := &tracked{}
@@ -168,7 +183,7 @@ func (b *Builds) CountOnNode(node types.NodeID) int {
 	defer b.mu.Unlock()
 	n := 0
 	for _, t := range b.known {
-		if t.active && t.node == node {
+		if t.active && cmp.Or(t.node, t.assigned.node) == node {
 			n++
 		}
 	}

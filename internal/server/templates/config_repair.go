@@ -59,7 +59,7 @@ func foreign(b *types.Build) bool {
 }
 
 func (oc *configRepair) repairAll(ctx context.Context) {
-	all, err := oc.Records.Templates(ctx)
+	all, err := oc.Select(ctx, With(traitUnconfigured))
 	if err != nil {
 		oc.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "template configurations not checked", cluster.ErrAttr(err))
 		return

@@ -1,7 +1,6 @@
 package templates
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,18 +51,17 @@ func (ts *templates) find(ctx context.Context, key string) (types.Template, erro
 // findShared returns the shared template with a name. It prefers the project "default", and then the oldest template, so that a newer one
 // cannot hijack the name. Errors: ErrNotFound.
 func (ts *templates) findShared(ctx context.Context, key string) (types.Template, error) {
-	all, err := ts.Records.Templates(ctx)
+	all, err := ts.Select(ctx, sharedAs(key))
 	if err != nil {
 		return types.Template{}, err
 	}
-	all = slices.DeleteFunc(all, func(t types.Template) bool { return !isShared(&t) || t.PublicByID || !slices.Contains(t.Names, key) })
 	if len(all) == 0 {
 		return types.Template{}, noTemplate(key)
 	}
 	if i := slices.IndexFunc(all, func(t types.Template) bool { return t.Project == "" }); i >= 0 {
 		return asShared(all[i]), nil
 	}
-	return asShared(slices.MinFunc(all, byAge)), nil
+	return asShared(all[0]), nil
 }
 
 // findOwn resolves a name or ID within the request's project. Errors: ErrNotFound.
@@ -92,12 +90,16 @@ func noTemplate(key string) error {
 	return errdefs.NotFoundf("not found: template %q does not exist", key)
 }
 
-func noTag(t types.Template, name Name) error {
-	return fmt.Errorf("%w with the tag %s: its tags are %s", noTemplate(name.String()), name.Tag, strings.Join(sortedTags(t), ", "))
+// suggestImage adds a hint to the error for a missing template whose name looks like that of an image.
+func suggestImage(ref string, err error) error {
+	if _, invalid := imagename.Parse(ref); invalid != nil || imagename.Has(ref) || !strings.ContainsAny(ref, ":/") || strings.HasSuffix(ref, ":"+types.DefaultTag) {
+		return err
+	}
+	return fmt.Errorf("%w; for the image of that name, use %s%s", err, imagename.Prefix, strings.TrimSpace(ref))
 }
 
-func byAge(a, b types.Template) int {
-	return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
+func noTag(t types.Template, name Name) error {
+	return fmt.Errorf("%w with the tag %s: its tags are %s", noTemplate(name.String()), name.Tag, strings.Join(sortedTags(t), ", "))
 }
 
 // asShared redacts a template for other projects. It removes builds that are not ready, and sandbox IDs, which give access to open ports.
@@ -117,14 +119,13 @@ func asShared(t types.Template) types.Template {
 
 // OwnTemplates returns the templates of the request's project, oldest first.
 func (ts *templates) OwnTemplates(ctx context.Context) ([]types.Template, error) {
-	scope := types.ScopeOf(ctx)
-	return ts.list(ctx, func(t *types.Template) bool { return scope.Sees(t.Project) })
+	return ts.list(ctx, VisibleIn(types.ScopeOf(ctx)))
 }
 
 // ListTemplates returns the templates that the request's project owns or that others share, oldest first.
 func (ts *templates) ListTemplates(ctx context.Context) ([]types.Template, error) {
 	scope := types.ScopeOf(ctx)
-	all, err := ts.list(ctx, func(t *types.Template) bool { return scope.Sees(t.Project) || isShared(t) })
+	all, err := ts.list(ctx, VisibleIn(scope), With(traitShared))
 	for i := range all {
 		if !scope.Sees(all[i].Project) {
 			all[i] = asShared(all[i])
@@ -133,13 +134,14 @@ func (ts *templates) ListTemplates(ctx context.Context) ([]types.Template, error
 	return all, err
 }
 
-func (ts *templates) list(ctx context.Context, want func(*types.Template) bool) ([]types.Template, error) {
-	all, err := ts.Records.Templates(ctx)
+func (ts *templates) list(ctx context.Context, keys ...Key) ([]types.Template, error) {
+	all, err := ts.Select(ctx, keys...)
 	if err != nil {
 		return nil, fmt.Errorf("list templates: %w", err)
 	}
-	all = slices.DeleteFunc(all, func(t types.Template) bool { return !want(&t) })
-	slices.SortStableFunc(all, func(a, b types.Template) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	for i := range all {
+		all[i].Builds = slices.Clone(all[i].Builds) // the caller may filter them
+	}
 	return all, nil
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/imagename"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // IsImage reports whether a template caches an image name. Its only name is that one, which ParseName rejects for any other template.
@@ -30,21 +29,13 @@ func (c *Manager) withLogin(t *types.Template, r Recipe) Recipe {
 }
 
 // LookUpImage has a node ask the registry for the digest of an image, under the rules of a build by the role.
-// Errors: ErrNotFound, ErrDenied, ErrUnavailable, ErrUnsupported for a node before 0.4.
+// Errors: ErrNotFound, ErrDenied, ErrUnavailable, ErrExhausted for a rate limit, ErrUnsupported for a node before 0.4.
 func (c *Manager) LookUpImage(ctx context.Context, image imagename.Name, by types.KeyRole) (string, error) {
 	project := types.ScopeOf(ctx).Project()
-	node, err := c.nodeFor(&agentv1.BuildRequest{Cache: string(project)})
-	if err != nil {
-		return "", err
-	}
-	agent, err := c.cluster.Agent(node)
-	if err != nil {
-		return "", err
-	}
-	req := &agentv1.ResolveImageRequest{Source: image.String(), AskedBy: wireRole(by)}
-	req.RegistryUsername, req.RegistryPassword = c.RegistryLogin(project, image.Registry)
-	resp, err := agent.ResolveImage(ctx, req)
-	return resp.GetDigest(), wire.FromNode(node, err)
+	msg := &agentv1.BuildRequest{Sources: []string{image.String()}, Cache: string(project), AskedBy: wireRole(by)}
+	msg.RegistryUsername, msg.RegistryPassword = c.RegistryLogin(project, image.Registry)
+	resp, err := c.resolveSource(ctx, msg, false)
+	return resp.GetDigest(), err
 }
 
 // BuildImage starts building the template of an image name from a source. Errors: those of BuildTemplate.

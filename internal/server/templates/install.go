@@ -67,8 +67,8 @@ func (c *Manager) hiddenBuiltin(ctx context.Context, ref string) (string, bool) 
 func (c *Manager) ResolveOrInstall(ctx context.Context, ref string) (types.Template, types.Build, error) {
 	t, b, err := c.ResolveBuild(ctx, ref)
 	if err == nil {
-		c.pins.hold(ctx, b.ID, c.cluster.Limits.CreateDeadline)
-		return t, b, nil
+		b, err = c.Use(ctx, &t, b)
+		return t, b, err
 	}
 	if hidden, ok := c.hiddenBuiltin(ctx, ref); ok {
 		if t, b, err := c.resolveNamed(ctx, hidden); err == nil {

@@ -30,7 +30,7 @@ func oldBuild(t *testing.T, c *servertest.Cluster, name string, change func(*typ
 	if change != nil {
 		change(&b)
 	}
-	if err := c.Records.CreateTemplate(t.Context(), types.Template{
+	if err := c.Templates.Records.CreateTemplate(t.Context(), types.Template{
 		ID: types.TemplateID("template" + name), Kind: types.TemplateBuilt, Names: []string{name}, CreatedAt: now, UpdatedAt: now,
 		Tags: map[string]types.Tag{"default": {BuildID: b.ID, At: now}}, Builds: []types.Build{b},
 	}); err != nil {

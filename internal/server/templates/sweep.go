@@ -39,19 +39,16 @@ func (c *Manager) EachOrphanedImage(ctx context.Context, node types.NodeID, do f
 	if err != nil {
 		return err
 	}
-	all, err := c.Recent(ctx) // possibly stale, which suffices to retain an image
-	if err != nil {
-		return fmt.Errorf("read the templates: %w", err)
-	}
-	retains := func(id string) bool { return id == baseImageOwner || isBuilding(all, types.TemplateID(id)) }
-	needed := func(im *agentv1.TemplateImage) bool {
-		return usesImage(all, im.GetDigest()) || slices.ContainsFunc(im.GetTemplateIds(), retains)
-	}
-	for _, im := range slices.DeleteFunc(images, needed) {
-		if all, err = c.Records.Templates(ctx); err != nil {
-			return fmt.Errorf("read the templates: %w", err)
+	for _, im := range images {
+		owners := im.GetTemplateIds()
+		if slices.Contains(owners, baseImageOwner) || slices.ContainsFunc(owners, c.pins.has) { // before the records, which a pull writes first
+			continue
 		}
-		if needed(im) {
+		needed, err := c.needsImage(ctx, im.GetDigest(), owners...)
+		if err != nil {
+			return err
+		}
+		if needed {
 			continue
 		}
 		if err := do(im); err != nil {

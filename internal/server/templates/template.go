@@ -133,6 +133,9 @@ func (c *Manager) resolveNamed(ctx context.Context, ref string) (types.Template,
 	if n, _ := ParseName(ref); errors.Is(err, errdefs.ErrNotFound) && n.Key() == DefaultTemplate { // a new server builds it at startup
 		err = errdefs.Unavailablef("template %q is not ready yet: a new cluster builds it when the first node joins; retry in a minute", n)
 	}
+	if errors.Is(err, errdefs.ErrNotFound) || errors.Is(err, errdefs.ErrInvalid) {
+		err = suggestImage(ref, err)
+	}
 	if err != nil {
 		return types.Template{}, types.Build{}, err
 	}
@@ -225,7 +228,7 @@ func (c *Manager) GetUsable(ctx context.Context, ref string) (types.Template, er
 	if err != nil {
 		return types.Template{}, errdefs.NotFoundf("%v", err)
 	}
-	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !nodes.Fetchable(b.ImageDigest) && !nodes.HasUnregistered(time.Now()) {
+	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && !nodes.Fetchable(b.ImageDigest) && !nodes.HasUnregistered(time.Now()) {
 		return types.Template{}, errdefs.NotFoundf("the image of template %q was not found on any ready node", ref)
 	}
 	return t, nil

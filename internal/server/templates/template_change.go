@@ -117,8 +117,13 @@ func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]str
 	if len(digests) == 0 {
 		return nil, nil
 	}
-	all, err := ts.Records.Templates(ctx)
-	if err != nil || isBuilding(all, id) {
+	var building bool
+	var unused []string
+	err := ts.metered.query(ctx, func(x *index) {
+		building = isBuilding(x.byID[id])
+		unused = slices.DeleteFunc(slices.Clone(digests), func(digest string) bool { return len(x.byKey[Using(digest)]) > 0 })
+	})
+	if err != nil || building {
 		return nil, err
 	}
 	ts.unfreed.mu.Lock()
@@ -127,19 +132,7 @@ func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]str
 	if len(ts.unfreed.images[id]) == 0 {
 		delete(ts.unfreed.images, id)
 	}
-	return slices.DeleteFunc(digests, func(digest string) bool { return usesImage(all, digest) }), nil
-}
-
-func isBuilding(all []types.Template, id types.TemplateID) bool {
-	return slices.ContainsFunc(all, func(t types.Template) bool {
-		return t.ID == id && slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildBuilding })
-	})
-}
-
-func usesImage(all []types.Template, digest string) bool {
-	return slices.ContainsFunc(all, func(t types.Template) bool {
-		return slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.ImageDigest == digest })
-	})
+	return unused, nil
 }
 
 func (ts *templates) freeImage(ctx context.Context, id types.TemplateID, digest string) {

@@ -78,12 +78,15 @@ func (c *Manager) PushTemplate(ctx context.Context, req PushRequest) (types.Temp
 	if t.Kind == types.TemplateSnapshot {
 		return none(errdefs.Unsupportedf("template %q is a snapshot; only built templates can be pushed", req.Template))
 	}
+	if b, err = c.Use(ctx, &t, b); err != nil {
+		return none(err)
+	}
 	holder, err := c.pushNode(ctx, t.ID, b.ImageDigest, &req)
 	if err != nil {
 		return none(err)
 	}
 	id := NewBuildID()
-	if _, err := c.Builds.begin(id, types.ScopeOf(ctx).Project(), "", 0); err != nil {
+	if _, err := c.Builds.begin(id, types.ScopeOf(ctx).Project(), "", 0, false); err != nil {
 		return none(err)
 	}
 	if err := c.pushFrom(ctx, holder, req, &agentv1.PushRequest{
@@ -110,9 +113,6 @@ func (c *Manager) pushFrom(ctx context.Context, node types.NodeID, req PushReque
 		return wire.FromNode(node, err)
 	}
 	c.Builds.set(msg.GetBuildId(), node)
-	select {
-	case c.Builds.queue <- task{build: msg.GetBuildId()}:
-	default: // the queue has a slot for every running build; if it is full anyway, GetBuild detects completion
-	}
+	c.Builds.start(task{build: msg.GetBuildId()})
 	return nil
 }

@@ -7,10 +7,10 @@ package templates
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates/upload"
@@ -30,6 +30,7 @@ type Manager struct {
 	OnUse func(*types.Template) error
 
 	configs *configRepair
+	repulls repulls
 	// installing serializes the starts of built-in templates' builds, so that concurrent creates start only one.
 	installing sync.Mutex
 	// starting serializes the starts of all builds until they are recorded, so that identical ones find each other. It is acquired
@@ -43,7 +44,6 @@ type templates struct {
 	Records TemplateRecords
 	metered *meteredRecords // the same value as Records
 	cache   *cache
-	recent  atomic.Pointer[listing]
 	unfreed unfreed
 	pins    pins
 }
@@ -56,17 +56,20 @@ func New(cl *cluster.Cluster, records TemplateRecords, uploadDir string, uploadS
 	uploads := &Uploads{cl: cl, files: upload.New(uploadDir, limits), secret: uploadSecret}
 	c := &Manager{
 		templates: ts, Uploads: uploads, Popular: newPopular(),
-		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2 * cl.Limits.MaxBuilds)},
+		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2*cl.Limits.MaxBuilds, func() int { return len(cl.Nodes.Schedulable()) })},
 	}
+	c.repulls.Detached = true
 	c.configs = &configRepair{c}
 	return c
 }
 
-// Load counts the stored templates and snapshots in the quotas of their projects. It must be called before any of them changes.
+// Load indexes the stored templates and snapshots, and counts them in the quotas of their projects. It must be called before the first
+// request, and after the records have changed in any other way than through the Manager.
 func (c *Manager) Load(ctx context.Context) error { return c.metered.load(ctx) }
 
 // Run follows builds and deletes expired uploads until ctx is canceled.
 func (c *Manager) Run(ctx context.Context) error {
+	defer c.repulls.Close(errdefs.Unavailablef("the server is shutting down"))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.runBuilds(ctx) })
 	g.Go(func() error { return c.runUploads(ctx) })

@@ -20,7 +20,7 @@ func pullRoutes(s *server.Server) []httpio.Route {
 			Method: "POST", Path: "/v1/templates/pull", Handle: h.pull, Permission: rbac.UseProject,
 			ID: "pullImage", Summary: "Pull an image name, unless the cached image matches its registry.",
 			Description: "Poll GET /v1/builds/{id} with the returned build_id. Concurrent pulls and creates share one build.",
-			Request:     httpio.JSONBody[client.PullImageRequest](), Responses: httpio.Accepted[client.StartedBuild](), Errors: []int{400, 404, 503},
+			Request:     httpio.JSONBody[client.PullImageRequest](), Responses: httpio.Accepted[client.StartedBuild](), Errors: []int{400, 404, 429, 503},
 		},
 	})
 }
