@@ -79,4 +79,8 @@ func TestDamagedPauseIsNotSpread(t *testing.T) {
 	if got := state(t.Context(), c.Server, alone); got != "paused" || hasReplica(t, c, alone) {
 		t.Errorf("the only copy is %s; want it paused and without a replica", got)
 	}
+	out, code := try(t, c.Server, "sandbox", "resume", alone)
+	if code == 0 || !strings.Contains(out, "--allow-damaged") {
+		t.Errorf("its resume: exit code %d, %s", code, out)
+	}
 }

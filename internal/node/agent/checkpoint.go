@@ -207,6 +207,9 @@ func (sv *saver) snapshotPaused(r *journal.Record, id string, kind types.Checkpo
 	if kind == types.CheckpointFiles && r.PausedKind != kind {
 		return checkpoint.Manifest{}, errdefs.Unsupportedf("sandbox %s is paused with its memory: resume it before taking a files-only snapshot", r.ID)
 	}
+	if err := r.CheckDamage(); err != nil {
+		return checkpoint.Manifest{}, err
+	}
 	from, err := sv.saves.Hold(r.Checkpoint)
 	if err != nil {
 		return checkpoint.Manifest{}, err

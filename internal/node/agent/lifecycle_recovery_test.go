@@ -146,10 +146,12 @@ func TestDamagedCheckpointNeedsAnOverride(t *testing.T) {
 			w.crashDaemons(w.home(id))
 			w.wantConflict(w.resume(id), "--allow-damaged")
 			w.wantConflict(w.restart(id), "--allow-damaged")
+			_, err := w.Sandboxes.Fork(w.t.Context(), id, sandboxes.ForkRequest{Count: 1, Timeout: time.Hour})
+			w.wantConflict(err, "--allow-damaged")
 			if w.pass(20 * time.Second); !w.box(id).Damaged {
 				w.t.Errorf("%s: it is not marked as damaged: %+v", name, w.box(id))
 			}
-			_, _, err := w.Sandboxes.Connect(w.t.Context(), id, sandboxes.ConnectRequest{Timeout: time.Hour, AllowDamaged: true})
+			_, _, err = w.Sandboxes.Connect(w.t.Context(), id, sandboxes.ConnectRequest{Timeout: time.Hour, AllowDamaged: true})
 			if err != nil || w.files(id) != "Saved" || w.box(id).Damaged {
 				w.t.Errorf("%s: with the override: %v, files %q", name, err, w.files(id))
 			}
