@@ -57,7 +57,7 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 		key = hashText("final", key)
 	}
 	if agent != nil {
-		key = hashText(digestOf(agent), key)
+		key = hashText(s.agentDigest(agent), key)
 	}
 	if img, ok := s.composed(ctx, key); ok && (project == "" || img.belongsTo(project)) {
 		s.claim(layers...)
@@ -85,7 +85,7 @@ func (s *Store) replacementAgent(base *Image, project string) ([]byte, error) {
 		return nil, nil
 	}
 	agent, err := s.cfg.Guest()
-	if err != nil || digestOf(agent) == base.GuestDigest {
+	if err != nil || s.agentDigest(agent) == base.GuestDigest {
 		return nil, err
 	}
 	return agent, nil
@@ -96,7 +96,7 @@ func (b *build) updateAgent() error {
 	if len(agent) == 0 {
 		return err
 	}
-	b.image.GuestDigest = digestOf(agent)
+	b.image.GuestDigest = b.store.agentDigest(agent)
 	return finalizer{Tree: b.tree, now: b.tree.Newest()}.guest(agent)
 }
 

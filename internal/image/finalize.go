@@ -33,7 +33,7 @@ func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err 
 		if guest, err = s.cfg.Guest(); err != nil {
 			return "", err
 		}
-		guestDigest = digestOf(guest)
+		guestDigest = s.agentDigest(guest)
 	}
 	f := finalizer{Tree: t, now: t.Newest()}
 	steps := []func() error{
@@ -51,6 +51,22 @@ func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err 
 	}
 	grantAccess(t)
 	return guestDigest, nil
+}
+
+// hashedAgent is the digest of the guest agent that has a checksum.
+type hashedAgent struct {
+	checksum uint32
+	digest   string
+}
+
+// agentDigest caches the digest of the guest agent, which a build needs several times.
+func (s *Store) agentDigest(agent []byte) string {
+	last, sum := s.agent.Load(), checksum(agent)
+	if last == nil || last.checksum != sum {
+		last = &hashedAgent{sum, digestOf(agent)}
+		s.agent.Store(last)
+	}
+	return last.digest
 }
 
 func (f finalizer) attr(perm uint32) tree.Attr { return tree.Attr{Perm: perm, Sec: f.now} }

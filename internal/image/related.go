@@ -115,7 +115,9 @@ func (b *build) openSeeds(ctx context.Context) (common int) {
 		}
 		b.release = append(b.release, f)
 		if seed := storedChunks(&img, f); seed != nil {
-			common = r.common
+			if common = r.common; len(b.seeds) == 0 {
+				b.seeds = make(seedIndex, seed.list.len())
+			}
 			for i := range seed.list.len() {
 				b.seeds[seedKey(seed.list.at(i))] = seedChunk{seed, i}
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/test/emulator"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
 )
@@ -24,7 +25,7 @@ const (
 	setRegistry = "127.0.0.1:5000"
 	setBytes    = 2 << 20
 	// fakeAPK leaves another result each time that it runs.
-	fakeAPK = "#!/bin/bash\necho $SRANDOM$RANDOM >/etc/tools; mkdir -p /opt; echo installed >/opt/tool\n"
+	fakeAPK = "#!/bin/bash\nsleep 1; echo $SRANDOM$RANDOM >/etc/tools; mkdir -p /opt; echo installed >/opt/tool\n"
 )
 
 // imageSet is a registry of sibling images. Each one's own layer has its name, and a large file that all have.
@@ -54,6 +55,11 @@ func newImageSet(t *testing.T, hosts ...*harness.Machine) *imageSet {
 // build pushes a sibling, and creates a template from it.
 func (s *imageSet) build(c *harness.Cluster, name string, flags ...string) {
 	s.t.Helper()
+	mustRun(s.t, c.Server, append([]string{"template", "create", name, "--from", s.push(name)}, flags...)...)
+}
+
+func (s *imageSet) push(name string) (image string) {
+	s.t.Helper()
 	dir := s.t.TempDir()
 	err := os.WriteFile(dir+"/large", pattern(setBytes), 0o644)
 	for _, file := range append(s.more, "name") {
@@ -66,7 +72,7 @@ func (s *imageSet) build(c *harness.Cluster, name string, flags ...string) {
 		s.t.Fatal(err)
 	}
 	s.registry.Push(name, img)
-	mustRun(s.t, c.Server, append([]string{"template", "create", name, "--from", setRegistry + "/" + name}, flags...)...)
+	return setRegistry + "/" + name
 }
 
 // start creates a sandbox with pairs of metadata, and checks its files.
@@ -104,8 +110,14 @@ func TestImageSet(t *testing.T) {
 		defer mustRun(t, c.Server, "sandbox", "kill", id)
 		return sh(id, "cat /etc/tools")
 	}
+	if _, err := c.Client().CreateTemplate(t.Context(), client.CreateTemplateRequest{Name: "concurrent", Sources: []string{set.push("concurrent")}}); err != nil {
+		t.Fatal(err)
+	}
 	first := toolsOf("first")
-	if got := toolsOf("sibling", "usr/local/bin/app", "opt/app/main"); got != first || set.registry.Downloads.Load() != 5 {
+	if sh(set.start(c, "concurrent"), "cat /etc/tools") != first {
+		t.Error("concurrent siblings each ran the package manager")
+	}
+	if got := toolsOf("sibling", "usr/local/bin/app", "opt/app/main"); got != first || set.registry.Downloads.Load() != 7 {
 		t.Errorf("a sibling has the installation %s after %d downloads; want %s, and the base layer once", got, set.registry.Downloads.Load(), first)
 	}
 	if toolsOf("configured", "etc/apk/repositories") == first || toolsOf("covered", "opt/tool") == first {
@@ -136,7 +148,8 @@ func TestImageSet(t *testing.T) {
 }
 
 func TestImageSetOnQEMU(t *testing.T) {
-	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Disk: "8G", XFS: true})
+	kernel := emulator.Package(t, "amd64", "linux-image-cloud-amd64")
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Disk: "8G", XFS: true, Flags: []string{"--kernel-dir", kernel}})
 	set := newImageSet(t, c.Server)
 	set.build(c, "first")
 	set.build(c, "sibling")

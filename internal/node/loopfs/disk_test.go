@@ -122,6 +122,9 @@ func TestStorageImage(t *testing.T) {
 		t.Fatalf("loop device: %v, %v", dev, err)
 	}
 	device := filepath.Base(dev.Name())
+	if got, err := unix.IoctlGetInt(int(dev.Fd()), unix.BLKRAGET); got != readaheadSectors {
+		t.Errorf("readahead of %d sectors, %v", got, err)
+	}
 	if err := dev.Close(); err != nil {
 		t.Error(err)
 	}

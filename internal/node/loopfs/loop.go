@@ -45,6 +45,9 @@ func (s Disk) mounted() (bool, error) {
 // attached returns the open loop device of the image, or nil.
 func attached(image string) (*os.File, error) { return loopdev.Find(image, os.O_RDWR, false) }
 
+// readaheadSectors is 512 KiB. A page fault in an image reads that much around it, mostly of files that the sandbox never uses.
+const readaheadSectors = 1024
+
 // attach returns a new loop device for the image.
 func attach(ctx context.Context, image string) (*os.File, error) {
 	backing, err := os.OpenFile(image, os.O_RDWR, 0) //nolint:gosec // the node's own file
@@ -60,6 +63,8 @@ func attach(ctx context.Context, image string) (*os.File, error) {
 			"give it the host's /dev and the capability SYS_ADMIN; or use --storage dir", err)
 	case errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTTY):
 		return nil, errdefs.Unsupportedf("%v: --storage image needs Linux 5.8 or later", err)
+	case err == nil:
+		_ = unix.IoctlSetInt(int(dev.Fd()), unix.BLKRASET, readaheadSectors) // only an optimization
 	}
 	return dev, err
 }
