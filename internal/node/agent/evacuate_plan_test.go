@@ -113,11 +113,13 @@ func TestShutdownCutShort(t *testing.T) {
 			}
 			return nil
 		})
+		left := time.Until(n.sandbox(id).EndAt)
 		n.shutDown(time.Minute)
+		advanceClock(time.Hour)
 		n = n.cutPower()
 		_, err := n.resumeIt(id, asServer)
 		m.check(err)
-		if got, b := m.guestContents(id), n.sandbox(id); got != "/files" || b.State != types.StateRunning || b.Loss.Cause != types.CauseShutdown {
+		if got, b := m.guestContents(id), n.sandbox(id); got != "/files" || time.Until(b.EndAt) != left || b.Loss.Cause != types.CauseShutdown {
 			m.t.Errorf("contents %q of %+v", got, b)
 		}
 	})

@@ -135,6 +135,7 @@ func (rs *rescue) interrupt(ctx context.Context, in *instance, job *saveplan.Job
 		err = context.Cause(ctx)
 	}
 	if err == nil {
+		in.creditSince(startedAt)
 		err = rs.commit(lasting, in, &m, rs.reason(e, noMemory))
 	}
 	if rs.metrics.saved("pause", err, startedAt); err != nil {
@@ -198,6 +199,14 @@ func (rs *rescue) commit(ctx context.Context, in *instance, m *checkpoint.Manife
 	rs.log.InfoContext(ctx, "sandbox paused", slog.String("op", "pause"), slog.String("sandbox_id", string(in.id)), slog.String("kind", string(m.Kind)),
 		slog.Int64("bytes", m.Bytes), slog.String("reason", reason))
 	return nil
+}
+
+// creditSince extends the timeout of an interrupted sandbox by the time that it has waited for its pause to complete. The caller writes the record.
+func (in *instance) creditSince(frozenAt time.Time) {
+	if r := in.record(); r.Interrupted && !r.EndAt.IsZero() {
+		r.EndAt = r.EndAt.Add(max(0, time.Since(frozenAt)))
+		in.set(&r)
+	}
 }
 
 // returnsReserve reports whether a resuming sandbox gives up its checkpoint, because the saves of a shutdown occupy reserved-disk.

@@ -31,6 +31,7 @@ func TestVolumes(t *testing.T) {
 		mounts := []types.VolumeMount{{Volume: id, Name: "data", Path: "/data", ReadOnly: true, Shared: true}}
 		box := n.create(func(r *agentv1.CreateRequest) { r.Volumes = wire.MountsToWire(mounts) })
 		want := []engine.Mount{{Dir: filepath.Join(m.cfg.VolumesDir, string(id), "files"), Path: "/data", ReadOnly: true, Shared: true}}
+		want[0].Retained = filepath.Join(m.cfg.VolumesDir, string(id), "retained")
 		check := func(when string) {
 			t.Helper()
 			spec, _ := m.host.Spec(box)

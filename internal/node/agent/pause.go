@@ -305,6 +305,7 @@ func (sv *saver) recoverPaused(ctx context.Context, in *instance) error {
 	}
 	switch {
 	case r.State == types.StatePausing:
+		in.creditSince(m.CreatedAt)
 		return sv.putPaused(ctx, in, &m, "sandbox paused before a restart of the node")
 	case r.State == types.StateResuming && !r.RollingBack:
 		return sv.abortResume(ctx, in, errdefs.Unavailablef("the node was restarted"))

@@ -59,9 +59,8 @@ func TestPoweroffMovesSandboxes(t *testing.T) {
 	srv.Write("/root/.env", common+"CUBE_SANDBOX_NODE_IP="+srv.Addr.String()+"\n")
 	srv.ok("cloister up --env-file .env --detach")
 	token := strings.Fields(srv.ok("cloister token create 2>/dev/null"))[4]
-	n1.Write("/root/.env", common+"ONE_CLICK_DEPLOY_ROLE=compute\nCUBE_SANDBOX_NODE_IP="+n1.Addr.String()+"\nONE_CLICK_CONTROL_PLANE_IP="+srv.Addr.String()+
-		"\nCLOISTER_JOIN_TOKEN="+token+"\n")
-	n1.ok("cloister join --env-file .env --detach")
+	n1.ok("cloister join " + srv.Addr.String() + " --service --token " + token + light(lab, asFlag))
+	n1.unit("active enabled")
 	srv.await("cloister node ls", `n1\s+ready`)
 	srv.ok("cloister node cordon srv")
 	id := srv.startWork("")
