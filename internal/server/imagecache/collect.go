@@ -33,7 +33,7 @@ func (c *Cache) entries(ctx context.Context, now time.Time, selected templates.K
 	busy := map[types.TemplateID]bool{}
 	first, _ := cluster.Bounds()
 	c.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
-		if !e.Sandbox.State.Ended() {
+		if !e.Sandbox.Gone() {
 			busy[e.Sandbox.TemplateID] = true
 		}
 		return true

@@ -94,7 +94,7 @@ func (m *meteredRecords) dropUnused(p types.Project) (dropped []imageRef) {
 	}
 	first, _ := cluster.Bounds()
 	m.cluster.Index.Scan(false, first, func(e *cluster.Entry) bool {
-		if e.Sandbox.Project == p && !e.Sandbox.State.Ended() {
+		if e.Sandbox.Project == p && !e.Sandbox.Gone() {
 			delete(unused, e.Sandbox.ImageDigest)
 		}
 		return true
