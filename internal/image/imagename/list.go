@@ -23,6 +23,7 @@ func ParseList(raw []byte) (names []Name, titles []string, err error) {
 	}
 	lines := strings.Split(strings.NewReplacer("\r", "\n", "\ufeff", "", "\u200b", "", "\x1a", "").Replace(string(text)), "\n")
 	h := findHeader(lines)
+	h.joinRows(lines[h.line+1:])
 	for i, line := range lines {
 		cell := h.cell(line, i)
 		if cell == "" || isHeader(cell) {
@@ -74,6 +75,29 @@ func findHeader(lines []string) header {
 		}
 	}
 	return header{line: -1}
+}
+
+// joinRows puts each row that has line breaks in a quoted cell on its first line, and empties its other lines.
+func (h header) joinRows(lines []string) {
+	open := -1
+	for i, line := range lines {
+		if h.separator == 0 || strings.Count(line, `"`)%2 == 0 {
+			continue
+		}
+		if open < 0 {
+			open = i
+			continue
+		}
+		row := strings.Join(lines[open:i+1], " ")
+		r := csv.NewReader(strings.NewReader(row))
+		r.Comma, r.TrimLeadingSpace = h.separator, h.separator != '\t'
+		if _, err := r.Read(); err != nil { // the first quote was a stray one
+			open = i
+			continue
+		}
+		clear(lines[open : i+1])
+		lines[open], open = row, -1
+	}
 }
 
 // cell returns the text of line i that should be a name.

@@ -41,3 +41,10 @@ func FuzzParseList(f *testing.F) {
 		}
 	})
 }
+
+func TestListWithLineBreaksInCells(t *testing.T) {
+	names, _, err := ParseList([]byte("id,text,image\n0,5\" disk,a:0\n1,\"x,\r\n# \"\"y\"\"\n\nz\",a:1\n2,,a:2\n"))
+	if err != nil || len(names) != 3 {
+		t.Errorf("got %v and %v, want three names", names, err)
+	}
+}
