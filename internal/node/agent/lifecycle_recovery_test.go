@@ -80,7 +80,7 @@ func TestRecoverableSandboxCountsLikeAPausedOne(t *testing.T) {
 	withWorld(t, 2, func(w *world) {
 		id := w.start(withVolume)
 		w.crashGuest(id)
-		if _, used := w.Server.Cluster.Quotas.Of(""); used.Sandboxes != 0 || used.Resources.DiskBytes < small().DiskBytes {
+		if _, used := w.Server.Cluster.Quotas.Of(""); used.Sandboxes != 0 || used.DiskBytes < small().DiskBytes {
 			w.t.Errorf("the project uses %+v, want only the sandbox's disk", used)
 		}
 		_, err := w.Volumes.Move(w.t.Context(), "data0", "")
@@ -190,6 +190,11 @@ func TestSeatsReturnAfterAPowerLoss(t *testing.T) {
 		w.pass(time.Second)
 		if id, _ := join(lateToken); id == late || len(w.executing(id)) != 1 {
 			w.t.Errorf("the seat without a recovery point has sandbox %s, want a new one", id)
+		}
+		seat, _ := w.Workshops.SeatOfToken(lateToken)
+		w.crashGuest(types.SandboxID(seat.Participant.Machine))
+		if seat, err = w.Workshops.Restart(ctx, seat); err != nil || len(w.executing(types.SandboxID(seat.Participant.Machine))) != 1 {
+			w.t.Errorf("the restart of a seat without a recovery point returned %v, want a new sandbox", err)
 		}
 		for _, after := range []string{"the power loss", "a crash that it does not return from by itself"} {
 			if id, _ := join(earlyToken); id != early || w.files(id) != "homework" || !w.box(id).EndAt.IsZero() {

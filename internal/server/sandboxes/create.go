@@ -129,7 +129,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
 		return createSpec{}, err
 	}
-	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, req.CheckpointEvery))
+	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, c.optionalInterval(req.CheckpointEvery)))
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
 	if err != nil {

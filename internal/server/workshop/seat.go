@@ -235,6 +235,9 @@ func (ws *Manager) Restart(ctx context.Context, at Seat) (Seat, error) {
 		}
 		return p, err
 	})
+	if errors.Is(err, errdefs.ErrNotFound) { // nothing is left of its machine
+		err = ws.ensureRunning(ctx, &at)
+	}
 	return at, err
 }
 
