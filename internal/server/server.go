@@ -237,7 +237,6 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)
-	s.Templates.MakeRoom = s.Migration.MakeRoom
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,
@@ -322,6 +321,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 
 // connectCallbacks gives the lower components their references to those that New creates later.
 func (s *Server) connectCallbacks() {
+	s.Templates.MakeRoom = s.Migration.MakeRoom
 	s.Volumes.SetPauser(s.Sandboxes)
 	s.Membership.UseNodes(s.Nodes)
 	s.APIKeys.UseAccessSources(s.Users.Issued, s.VMs.Issued, s.Webhooks.Issued, s.Workshops.Issued)

@@ -52,7 +52,7 @@ func TestPausedSandboxRetainsOpenFiles(t *testing.T) {
 		run("sandbox", verb, id)
 	}
 	got := sh(`: >/tmp/go; until [ -e /tmp/read ]; do sleep 0.1; done; cd /data; shopt -s dotglob; echo $(cat /tmp/read replaced tree/file) * tree/*`)
-	if want := "replaced deleted later tree/file dir/sub/file new new later replaced tree tree/file"; got != want {
+	if want := "replaced deleted later tree/file dir/sub/file new new later replaced tree tree/file"; got != want { //nolint:dupword // two files
 		t.Errorf("got %q, want %q", got, want)
 	}
 	sh("sleep 600 </data/later >/dev/null 2>&1 &")

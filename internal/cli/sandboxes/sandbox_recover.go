@@ -103,7 +103,7 @@ func recoveryRows(w io.Writer, s *client.Sandbox) {
 		command.Row(w, "processes lost", timeText(s.Loss.At)+": "+s.Loss.Message)
 	}
 	if s.Interrupted && !s.Damaged {
-		command.Row(w, "resumes", "automatically, once a node can run it")
+		command.Row(w, "resumes", "automatically, once a node can run it and no restore is unfinished")
 	}
 	if !s.RecoveryPointAt.IsZero() {
 		command.Row(w, "recovery point", timeText(s.RecoveryPointAt))

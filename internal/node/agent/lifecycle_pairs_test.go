@@ -181,6 +181,7 @@ func (w *world) wantOutcome(id types.SandboxID, want types.SandboxState) {
 
 // TestLifecyclePairs crosses each reason for not running with each later operation and a crash of either daemon.
 func TestLifecyclePairs(t *testing.T) {
+	t.Parallel()
 	for first, s := range stoppages() {
 		for second, op := range operations() {
 			for third, crash := range crashes() {
@@ -205,6 +206,7 @@ func TestLifecyclePairs(t *testing.T) {
 
 // TestCrashDuringLifecycleOperation crashes either daemon between all steps of the operations that have several.
 func TestCrashDuringLifecycleOperation(t *testing.T) {
+	t.Parallel()
 	drain := func(w *world, id types.SandboxID) { w.startDrain(w.home(id)) }
 	restart := func(w *world, id types.SandboxID) { w.requests.Go(func() { _ = w.restart(id) }) }
 	none := stoppage{then: types.StateRunning, begin: func(*world, types.SandboxID) {}}

@@ -72,7 +72,7 @@ func withWorld(t *testing.T, hosts int, test func(w *world)) {
 }
 
 func (w *world) log(name string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("host", name)
+	return slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("host", name))
 }
 
 func (w *world) check(err error) {

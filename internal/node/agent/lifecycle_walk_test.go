@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/fake"
 )
 
-var walks = flag.Int("walks", 20, "number of seeds for TestLifecycleWalk") //nolint:gochecknoglobals // a flag
+var walks = flag.Int("walks", 20, "number of seeds for TestLifecycleWalk")
 
 // belief is what the user of a sandbox knows from the responses.
 type belief struct {
@@ -136,8 +136,9 @@ func (w *walk) verify(b *belief) {
 // TestLifecycleWalk interrupts random requests with random failures. At most one copy of a sandbox runs, an acknowledged save stays until
 // its sandbox is killed, and whatever should run eventually does.
 func TestLifecycleWalk(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(*walks) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			withWorld(t, 3, func(world *world) {
 				w := &walk{world: world, random: rand.New(rand.NewPCG(seed, 0))}

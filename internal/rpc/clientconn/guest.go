@@ -43,6 +43,8 @@ func (c *Conn) Guest(ctx context.Context, id, user string) (*Guest, error) {
 		hint := ""
 		if s.State == "paused" {
 			hint = "; resume it with `cloister sandbox resume " + id + "`"
+		} else if s.Recoverable {
+			hint = "; `cloister sandbox recover " + id + "` returns it to its recovery point"
 		}
 		return nil, errdefs.Conflictf("sandbox %s is %s%s%s", id, s.State, because(s.Reason), hint)
 	}
