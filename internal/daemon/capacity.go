@@ -75,11 +75,14 @@ func (m *diskMonitor) pressure() string {
 	if !full {
 		return ""
 	}
-	size := config.Size(free)
-	if free >= int64(m.cfg.ReservedDisk) {
-		return fmt.Sprintf("%s free on the disk of %s, not yet 10%% more than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
+	size, where := config.Size(free), m.cfg.DataDir
+	if m.cfg.StorageSize > 0 {
+		where += " within storage-size"
 	}
-	return fmt.Sprintf("%s free on the disk of %s, less than reserved-disk (%s)", size.String(), m.cfg.DataDir, m.cfg.ReservedDisk.String())
+	if free >= int64(m.cfg.ReservedDisk) {
+		return fmt.Sprintf("%s free on the disk of %s, not yet 10%% more than reserved-disk (%s)", size.String(), where, m.cfg.ReservedDisk.String())
+	}
+	return fmt.Sprintf("%s free on the disk of %s, less than reserved-disk (%s)", size.String(), where, m.cfg.ReservedDisk.String())
 }
 
 // free returns the node's free disk space in bytes, including reserved-disk.
