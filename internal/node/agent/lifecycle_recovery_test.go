@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/fake"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -146,8 +147,8 @@ func TestDamagedCheckpointNeedsAnOverride(t *testing.T) {
 			w.crashDaemons(w.home(id))
 			w.wantConflict(w.resume(id), "--allow-damaged")
 			w.wantConflict(w.restart(id), "--allow-damaged")
-			_, err := w.Sandboxes.Fork(w.t.Context(), id, sandboxes.ForkRequest{Count: 1, Timeout: time.Hour})
-			w.wantConflict(err, "--allow-damaged")
+			_, err := w.home(id).save(id, "snap", kindMemory)
+			w.wantConflict(wire.FromNode(w.home(id).NodeID(), err), "--allow-damaged")
 			if w.pass(20 * time.Second); !w.box(id).Damaged {
 				w.t.Errorf("%s: it is not marked as damaged: %+v", name, w.box(id))
 			}
