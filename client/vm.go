@@ -244,6 +244,13 @@ func (c *Client) CreateVM(ctx context.Context, req CreateVMRequest) (CreatedVM, 
 	return out, err
 }
 
+// RotateVMToken invalidates all traffic tokens of a VM, and returns the VM with a new one if its ports are closed.
+func (c *Client) RotateVMToken(ctx context.Context, ref string) (VM, error) {
+	var out VM
+	_, err := c.call(ctx, http.MethodPost, vmPath(ref)+"/rotate-token", nil, &out)
+	return out, err
+}
+
 // UpdateVM changes a VM's name, size or options.
 func (c *Client) UpdateVM(ctx context.Context, ref string, req UpdateVMRequest) (VM, error) {
 	var out VM
