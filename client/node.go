@@ -33,6 +33,8 @@ type Node struct {
 	LastSeenAt   time.Time         `json:"last_seen_at"`
 	// ContainerProjects are the projects that may use the node's container engine. If there are any, it serves no other project.
 	ContainerProjects []string `json:"container_projects,omitempty"`
+	// AllowedProjects limits the node's setting container-projects. It is empty if there is no limit.
+	AllowedProjects []string `json:"allowed_projects,omitempty"`
 	// Creating counts the creates in flight.
 	Creating int `json:"creating"`
 	// StateAt is the time of the last state change.
@@ -111,6 +113,21 @@ func (c *Client) GetNode(ctx context.Context, idOrName string) (Node, error) {
 func (c *Client) UpdateNode(ctx context.Context, idOrName string, u UpdateNodeRequest) (Node, error) {
 	var out Node
 	_, err := c.call(ctx, http.MethodPatch, "/v1/nodes/"+url.PathEscape(idOrName), u, &out)
+	return out, err
+}
+
+// AllowProjectsRequest is the body of PUT /v1/nodes/{id}/allowed-projects. Set exactly one field.
+type AllowProjectsRequest struct {
+	// Projects must include those that the node serves now.
+	Projects []string `json:"projects,omitempty"`
+	// All removes the limit.
+	All bool `json:"all,omitempty"`
+}
+
+// AllowProjects sets the projects that a dedicated node may serve, and returns the node.
+func (c *Client) AllowProjects(ctx context.Context, idOrName string, r AllowProjectsRequest) (Node, error) {
+	var out Node
+	_, err := c.call(ctx, http.MethodPut, "/v1/nodes/"+url.PathEscape(idOrName)+"/allowed-projects", r, &out)
 	return out, err
 }
 

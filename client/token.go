@@ -23,6 +23,8 @@ type JoinToken struct {
 	RevokedAt time.Time `json:"revoked_at,omitzero"`
 	// MadeBy lists the IDs of the token's ancestor keys, with its creator last. It is empty for root on the server.
 	MadeBy []string `json:"made_by,omitempty"`
+	// AllowedProjects are the only projects that its nodes may serve. It is empty if there is no limit.
+	AllowedProjects []string `json:"allowed_projects,omitempty"`
 	// UsedBy lists the hosts that joined with it. A token without a limit lists the last 100.
 	UsedBy []JoinTokenUse `json:"used_by"`
 }
@@ -45,6 +47,8 @@ type CreateJoinTokenRequest struct {
 	Uses *int `json:"uses,omitempty"`
 	// Replace allows a joining host to replace a down node of the same name. That node is removed from the cluster.
 	Replace bool `json:"replace,omitempty"`
+	// AllowedProjects dedicates the nodes that join with the token to these projects, separated by commas.
+	AllowedProjects string `json:"allowed_projects,omitempty"`
 }
 
 // CreatedJoinToken is a new join token. The server returns its secret only once.

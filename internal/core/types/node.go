@@ -87,6 +87,8 @@ type NodeSettings struct {
 	CordonedAt time.Time `json:"cordoned_at,omitzero"`
 	// Drain is set from the start of a drain until the node is uncordoned. Replace the value instead of modifying it.
 	Drain *NodeDrain `json:"drain,omitempty"`
+	// Dedication is nil until the node is first dedicated. Replace the value instead of modifying it.
+	Dedication *NodeDedication `json:"dedication,omitempty"`
 }
 
 // Clone returns a copy of s with its own labels and taints.

@@ -71,6 +71,8 @@ type Replica struct {
 	// Returning means that Home was chosen for the recovery and may not have received the sandbox yet.
 	Returning bool      `json:"returning,omitempty"`
 	At        time.Time `json:"at"`
+	// Sealed means that the copy in the bucket is encrypted. Records before 0.5 do not say.
+	Sealed bool `json:"sealed,omitempty"`
 }
 
 // Same reports whether o is the same version of the same record.

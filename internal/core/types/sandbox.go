@@ -189,4 +189,6 @@ type Node struct {
 	Emulates bool `json:"emulates,omitempty"`
 	// Projects are the projects that the node is dedicated to.
 	Projects Dedication `json:"projects,omitempty"`
+	// OnServer means that the node is a server's own, so that its host controls the cluster.
+	OnServer bool `json:"on_server,omitempty"`
 }

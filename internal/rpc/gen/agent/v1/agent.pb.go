@@ -2144,7 +2144,9 @@ type Peer struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The HOST:PORT on which it accepts other members; empty if it is reachable only through the server.
-	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// The server's permission for this transfer, which the receiver presents to the peer. Servers before 0.5 send none.
+	Grant         string `protobuf:"bytes,3,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2193,6 +2195,13 @@ func (x *Peer) GetAddress() string {
 	return ""
 }
 
+func (x *Peer) GetGrant() string {
+	if x != nil {
+		return x.Grant
+	}
+	return ""
+}
+
 type FetchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Exactly one of the two.
@@ -2209,7 +2218,9 @@ type FetchRequest struct {
 	// For the checkpoint of a paused sandbox on another node: retain it as a replica in case that node is lost.
 	Replica bool `protobuf:"varint,7,opt,name=replica,proto3" json:"replica,omitempty"`
 	// As in StoreRequest.
-	Keys          map[string][]byte `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Keys map[string][]byte `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
+	Sealed        bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2298,6 +2309,13 @@ func (x *FetchRequest) GetKeys() map[string][]byte {
 		return x.Keys
 	}
 	return nil
+}
+
+func (x *FetchRequest) GetSealed() bool {
+	if x != nil {
+		return x.Sealed
+	}
+	return false
 }
 
 type FetchResponse struct {
@@ -2734,7 +2752,9 @@ type ReceiveRequest struct {
 	// With lost: the sandbox arrives in that state, and only RecoverSandbox brings it back.
 	StayEnded bool `protobuf:"varint,12,opt,name=stay_ended,json=stayEnded,proto3" json:"stay_ended,omitempty"`
 	// The paused sandbox as the server last knew it, which may be newer than what the replica says.
-	Latest        *Sandbox `protobuf:"bytes,13,opt,name=latest,proto3" json:"latest,omitempty"`
+	Latest *Sandbox `protobuf:"bytes,13,opt,name=latest,proto3" json:"latest,omitempty"`
+	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
+	Sealed        bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2837,6 +2857,13 @@ func (x *ReceiveRequest) GetLatest() *Sandbox {
 		return x.Latest
 	}
 	return nil
+}
+
+func (x *ReceiveRequest) GetSealed() bool {
+	if x != nil {
+		return x.Sealed
+	}
+	return false
 }
 
 type ReceiveResponse struct {
@@ -6311,7 +6338,9 @@ type CreateRequest struct {
 	// As in Sandbox.
 	Egress *EgressRules `protobuf:"bytes,26,opt,name=egress,proto3" json:"egress,omitempty"`
 	// See Load.admitted.
-	Reservation   uint64 `protobuf:"fixed64,40,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	Reservation uint64 `protobuf:"fixed64,40,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
+	Sealed        bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6533,6 +6562,13 @@ func (x *CreateRequest) GetReservation() uint64 {
 		return x.Reservation
 	}
 	return 0
+}
+
+func (x *CreateRequest) GetSealed() bool {
+	if x != nil {
+		return x.Sealed
+	}
+	return false
 }
 
 type CreateResponse struct {
@@ -9693,10 +9729,11 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x05mount\x18\x02 \x01(\v2\x15.agent.v1.VolumeMountR\x05mount\"B\n" +
 	"\x13MountVolumeResponse\x12+\n" +
-	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"9\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"O\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xe7\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05grant\x18\x03 \x01(\tR\x05grant\"\xff\x02\n" +
 	"\fFetchRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12$\n" +
@@ -9706,7 +9743,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"templateId\x12'\n" +
 	"\x04warm\x18\x06 \x01(\v2\x13.agent.v1.ResourcesR\x04warm\x12\x18\n" +
 	"\areplica\x18\a \x01(\bR\areplica\x124\n" +
-	"\x04keys\x18\b \x03(\v2 .agent.v1.FetchRequest.KeysEntryR\x04keys\x1a7\n" +
+	"\x04keys\x18\b \x03(\v2 .agent.v1.FetchRequest.KeysEntryR\x04keys\x12\x16\n" +
+	"\x06sealed\x18F \x01(\bR\x06sealed\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x93\x01\n" +
@@ -9748,7 +9786,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05heirs\x18\x04 \x03(\tR\x05heirs\"^\n" +
 	"\x0eDepartResponse\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12\"\n" +
-	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xc1\x03\n" +
+	"\x04load\x18\x02 \x01(\v2\x0e.agent.v1.LoadR\x04load\"\xd9\x03\n" +
 	"\x0eReceiveRequest\x12(\n" +
 	"\x06parcel\x18\x01 \x01(\v2\x10.agent.v1.ParcelR\x06parcel\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12$\n" +
@@ -9763,7 +9801,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vreservation\x18\v \x01(\x06R\vreservation\x12\x1d\n" +
 	"\n" +
 	"stay_ended\x18\f \x01(\bR\tstayEnded\x12)\n" +
-	"\x06latest\x18\r \x01(\v2\x11.agent.v1.SandboxR\x06latest\x1a7\n" +
+	"\x06latest\x18\r \x01(\v2\x11.agent.v1.SandboxR\x06latest\x12\x16\n" +
+	"\x06sealed\x18F \x01(\bR\x06sealed\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x01\n" +
@@ -10063,7 +10102,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05Ports\x12\x16\n" +
 	"\x06closed\x18\x01 \x01(\bR\x06closed\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
-	"\x05https\x18\x03 \x01(\tR\x05https\"\xf4\t\n" +
+	"\x05https\x18\x03 \x01(\tR\x05https\"\x8c\n" +
+	"\n" +
 	"\rCreateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12#\n" +
@@ -10096,7 +10136,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\avolumes\x18\x18 \x03(\v2\x15.agent.v1.VolumeMountR\avolumes\x12\x16\n" +
 	"\x06engine\x18\x19 \x01(\tR\x06engine\x12-\n" +
 	"\x06egress\x18\x1a \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12 \n" +
-	"\vreservation\x18( \x01(\x06R\vreservation\x1a;\n" +
+	"\vreservation\x18( \x01(\x06R\vreservation\x12\x16\n" +
+	"\x06sealed\x18F \x01(\bR\x06sealed\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a6\n" +

@@ -52,7 +52,7 @@ type RegisterRequest struct {
 	NetworkPrefixes []string `protobuf:"bytes,16,rep,name=network_prefixes,json=networkPrefixes,proto3" json:"network_prefixes,omitempty"`
 	// Why the node lacks an optional engine, by the name that it would have in engines.
 	MissingEngines map[string]string `protobuf:"bytes,17,rep,name=missing_engines,json=missingEngines,proto3" json:"missing_engines,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The names of the only projects that the node serves; empty for all.
+	// The names of the only projects that the node wants to serve; empty for all. They cannot widen what the server has stored.
 	Projects []string `protobuf:"bytes,18,rep,name=projects,proto3" json:"projects,omitempty"`
 	// The IPv4 ADDRESS:PORT pairs of the daemon's own ports, which no project can be granted.
 	Listeners     []string `protobuf:"bytes,30,rep,name=listeners,proto3" json:"listeners,omitempty"`
@@ -302,7 +302,11 @@ type RegisterResponse struct {
 	// The server has the setting require-kvm. The node remembers it for the guests that it starts without the server.
 	RequireKvm bool `protobuf:"varint,7,opt,name=require_kvm,json=requireKvm,proto3" json:"require_kvm,omitempty"`
 	// As in ReportResponse.
-	ImageFormat   int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	ImageFormat int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	// Verifies the grants that peers present to this node. Servers before 0.5 send none.
+	GrantKey []byte `protobuf:"bytes,50,opt,name=grant_key,json=grantKey,proto3" json:"grant_key,omitempty"`
+	// As in ReportResponse.
+	RequireGrants bool `protobuf:"varint,51,opt,name=require_grants,json=requireGrants,proto3" json:"require_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,6 +395,20 @@ func (x *RegisterResponse) GetImageFormat() int64 {
 		return x.ImageFormat
 	}
 	return 0
+}
+
+func (x *RegisterResponse) GetGrantKey() []byte {
+	if x != nil {
+		return x.GrantKey
+	}
+	return nil
+}
+
+func (x *RegisterResponse) GetRequireGrants() bool {
+	if x != nil {
+		return x.RequireGrants
+	}
+	return false
 }
 
 type ReportRequest struct {
@@ -847,7 +865,9 @@ type ReportResponse struct {
 	// Comma-separated services by project. They are set only if their version differs from the node's.
 	Services map[string]string `protobuf:"bytes,31,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The format of the images that the node builds. 0 means 1.
-	ImageFormat   int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	ImageFormat int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	// The upgrade to 0.5 is finished, so the node serves no peer without a grant.
+	RequireGrants bool `protobuf:"varint,51,opt,name=require_grants,json=requireGrants,proto3" json:"require_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -952,6 +972,13 @@ func (x *ReportResponse) GetImageFormat() int64 {
 	return 0
 }
 
+func (x *ReportResponse) GetRequireGrants() bool {
+	if x != nil {
+		return x.RequireGrants
+	}
+	return false
+}
+
 // EvacuationProgress is the server's view of what would be lost with a node. A sandbox in neither list is still being copied.
 type EvacuationProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1052,7 +1079,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Engine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
-	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xb5\x02\n" +
+	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\xf9\x02\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x03R\x05epoch\x12!\n" +
 	"\ftoken_secret\x18\x02 \x01(\fR\vtokenSecret\x123\n" +
@@ -1062,7 +1089,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0fhonors_projects\x18\x06 \x01(\bR\x0ehonorsProjects\x12\x1f\n" +
 	"\vrequire_kvm\x18\a \x01(\bR\n" +
 	"requireKvm\x12!\n" +
-	"\fimage_format\x18( \x01(\x03R\vimageFormat\"\xe6\x03\n" +
+	"\fimage_format\x18( \x01(\x03R\vimageFormat\x12\x1b\n" +
+	"\tgrant_key\x182 \x01(\fR\bgrantKey\x12%\n" +
+	"\x0erequire_grants\x183 \x01(\bR\rrequireGrants\"\xe6\x03\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x03R\x05epoch\x12)\n" +
@@ -1102,7 +1131,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12+\n" +
 	"\asandbox\x18\x04 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\xa7\x04\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\"\xce\x04\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x123\n" +
@@ -1116,7 +1145,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"evacuation\x12)\n" +
 	"\x10services_version\x18\x1e \x01(\tR\x0fservicesVersion\x12A\n" +
 	"\bservices\x18\x1f \x03(\v2%.node.v1.ReportResponse.ServicesEntryR\bservices\x12!\n" +
-	"\fimage_format\x18( \x01(\x03R\vimageFormat\x1a;\n" +
+	"\fimage_format\x18( \x01(\x03R\vimageFormat\x12%\n" +
+	"\x0erequire_grants\x183 \x01(\bR\rrequireGrants\x1a;\n" +
 	"\rServicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
