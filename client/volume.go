@@ -113,10 +113,17 @@ func (c *Client) CreateVolume(ctx context.Context, req CreateVolumeRequest) (Vol
 	return out, err
 }
 
-// MountVolume mounts a volume in a running sandbox, for the rest of its lifetime.
+// MountVolume mounts a volume in a running sandbox.
 func (c *Client) MountVolume(ctx context.Context, sandbox string, m VolumeMount) (Sandbox, error) {
 	var out Sandbox
 	_, err := c.call(ctx, http.MethodPost, "/v1/sandboxes/"+url.PathEscape(sandbox)+"/mounts", m, &out)
+	return out, err
+}
+
+// UnmountVolume removes the mount at a path from a running sandbox. It fails with a conflict while a process uses the mount.
+func (c *Client) UnmountVolume(ctx context.Context, sandbox, path string) (Sandbox, error) {
+	var out Sandbox
+	_, err := c.call(ctx, http.MethodDelete, "/v1/sandboxes/"+url.PathEscape(sandbox)+"/mounts?path="+url.QueryEscape(path), nil, &out)
 	return out, err
 }
 

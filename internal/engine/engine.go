@@ -78,6 +78,13 @@ type Mounter interface {
 	Mount(ctx context.Context, id types.SandboxID, m Mount) error
 }
 
+// Unmounter is an Engine that can remove a mount from a running guest.
+type Unmounter interface {
+	// Unmount returns once the guest has no access through the mount that was made at path. It succeeds if there is none.
+	// Errors: ErrNotFound if the guest is not running; ErrConflict if the mount is in use; ErrUnsupported for a guest of an earlier release.
+	Unmount(ctx context.Context, id types.SandboxID, path string) error
+}
+
 // Addresser is an Engine whose guests can have an address outside the subnet of their gateway.
 type Addresser interface {
 	// SetAddress replaces the address of a running guest, which ends its connections to other hosts.

@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -34,6 +36,19 @@ func (*MountPointError) Unwrap() error { return errdefs.ErrInvalid }
 // ErrMountChanged is the ErrConflict for a guest that cannot be restored because one of its mounts has changed since the checkpoint.
 var ErrMountChanged = errdefs.Conflictf("a mount has changed")
 
+// ErrMountRequired is the ErrInvalid for the restore of a checkpoint without one of its mounts.
+var ErrMountRequired = errdefs.Invalidf("the checkpoint requires a directory")
+
+// MountBusy returns the ErrConflict for a mount that cannot be removed. why may be empty.
+func MountBusy(path, why string) error {
+	return errdefs.Conflictf("the mount at %s is busy: %s", path, cmp.Or(why, "a process has a file or its working directory in it"))
+}
+
+// CannotUnmount returns the ErrUnsupported for a guest that an earlier release has started.
+func CannotUnmount(id types.SandboxID) error {
+	return errdefs.Unsupportedf("sandbox %s was started by an earlier version, which cannot remove a mount: run `cloister sandbox restart %[1]s` first", id)
+}
+
 // LockHolder is an Engine that retains a guest's file locks in shared mounts after a memory Save with Hold, even once the guest is stopped.
 // The first Start from the checkpoint takes them over. A Start that cannot guarantee one of the guest's locks returns ErrConflict.
 type LockHolder interface {
@@ -48,7 +63,7 @@ type Freezer interface {
 	Freeze(ctx context.Context, id types.SandboxID) error
 }
 
-// LateMounts returns the mounts in now whose paths are not in had, the mount paths of a checkpoint. It returns ErrInvalid if now lacks a
+// LateMounts returns the mounts in now whose paths are not in had, the mount paths of a checkpoint. It returns ErrMountRequired if now lacks a
 // path in had.
 func LateMounts(had []string, now []Mount) (late []Mount, err error) {
 	missing := slices.Clone(had)
@@ -60,7 +75,7 @@ func LateMounts(had []string, now []Mount) (late []Mount, err error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, errdefs.Invalidf("the checkpoint requires a directory mounted at %s", strings.Join(missing, ", and at "))
+		return nil, fmt.Errorf("%w mounted at %s", ErrMountRequired, strings.Join(missing, ", and at "))
 	}
 	return late, nil
 }

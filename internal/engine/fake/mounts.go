@@ -39,6 +39,19 @@ func (e *Engine) Mount(ctx context.Context, id types.SandboxID, m engine.Mount) 
 	return nil
 }
 
+// Unmount implements engine.Unmounter.
+func (e *Engine) Unmount(_ context.Context, id types.SandboxID, path string) error {
+	h := e.host
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g := h.guests[id]
+	if g == nil || !g.running() {
+		return engine.NotRunning(id)
+	}
+	g.spec.Mounts = slices.DeleteFunc(slices.Clone(g.spec.Mounts), func(m engine.Mount) bool { return m.Path == path })
+	return nil
+}
+
 // checkDirs checks that the mounts' directories exist on disk.
 func checkDirs(list []engine.Mount) error {
 	for _, m := range list {

@@ -42,6 +42,11 @@ func (es *Engines) Mount(ctx context.Context, id types.SandboxID, m engine.Mount
 	return require(ctx, es, id, "mount volumes", func(e engine.Mounter) error { return e.Mount(ctx, id, m) })
 }
 
+// Unmount implements engine.Unmounter.
+func (es *Engines) Unmount(ctx context.Context, id types.SandboxID, path string) error {
+	return require(ctx, es, id, "unmount volumes", func(e engine.Unmounter) error { return e.Unmount(ctx, id, path) })
+}
+
 // SetAddress implements engine.Addresser.
 func (es *Engines) SetAddress(ctx context.Context, id types.SandboxID, address netip.Addr) error {
 	return require(ctx, es, id, "change the address of a running guest", func(e engine.Addresser) error { return e.SetAddress(ctx, id, address) })

@@ -2139,6 +2139,104 @@ func (x *MountVolumeResponse) GetSandbox() *Sandbox {
 	return nil
 }
 
+type UnmountVolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sandbox.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The mount's path in the sandbox.
+	Path          string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnmountVolumeRequest) Reset() {
+	*x = UnmountVolumeRequest{}
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnmountVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnmountVolumeRequest) ProtoMessage() {}
+
+func (x *UnmountVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnmountVolumeRequest.ProtoReflect.Descriptor instead.
+func (*UnmountVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *UnmountVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UnmountVolumeRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+type UnmountVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sandbox       *Sandbox               `protobuf:"bytes,1,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnmountVolumeResponse) Reset() {
+	*x = UnmountVolumeResponse{}
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnmountVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnmountVolumeResponse) ProtoMessage() {}
+
+func (x *UnmountVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnmountVolumeResponse.ProtoReflect.Descriptor instead.
+func (*UnmountVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *UnmountVolumeResponse) GetSandbox() *Sandbox {
+	if x != nil {
+		return x.Sandbox
+	}
+	return nil
+}
+
 // Peer is a node to fetch from.
 type Peer struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2153,7 +2251,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2263,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[30]
+	mi := &file_agent_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2276,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -2227,7 +2325,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2337,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[31]
+	mi := &file_agent_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2350,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FetchRequest) GetImageDigest() string {
@@ -2332,7 +2430,7 @@ type FetchResponse struct {
 
 func (x *FetchResponse) Reset() {
 	*x = FetchResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2442,7 @@ func (x *FetchResponse) String() string {
 func (*FetchResponse) ProtoMessage() {}
 
 func (x *FetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[32]
+	mi := &file_agent_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2455,7 @@ func (x *FetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResponse.ProtoReflect.Descriptor instead.
 func (*FetchResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FetchResponse) GetMovedBytes() int64 {
@@ -2393,7 +2491,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2503,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[33]
+	mi := &file_agent_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2516,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StoreRequest) GetCheckpointId() string {
@@ -2444,7 +2542,7 @@ type StoreResponse struct {
 
 func (x *StoreResponse) Reset() {
 	*x = StoreResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2456,7 +2554,7 @@ func (x *StoreResponse) String() string {
 func (*StoreResponse) ProtoMessage() {}
 
 func (x *StoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[34]
+	mi := &file_agent_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2469,7 +2567,7 @@ func (x *StoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreResponse.ProtoReflect.Descriptor instead.
 func (*StoreResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StoreResponse) GetMovedBytes() int64 {
@@ -2506,7 +2604,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2616,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[35]
+	mi := &file_agent_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2629,7 @@ func (x *Parcel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parcel.ProtoReflect.Descriptor instead.
 func (*Parcel) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Parcel) GetSandbox() *Sandbox {
@@ -2626,7 +2724,7 @@ type DepartRequest struct {
 
 func (x *DepartRequest) Reset() {
 	*x = DepartRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2638,7 +2736,7 @@ func (x *DepartRequest) String() string {
 func (*DepartRequest) ProtoMessage() {}
 
 func (x *DepartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[36]
+	mi := &file_agent_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2651,7 +2749,7 @@ func (x *DepartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartRequest.ProtoReflect.Descriptor instead.
 func (*DepartRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DepartRequest) GetId() string {
@@ -2692,7 +2790,7 @@ type DepartResponse struct {
 
 func (x *DepartResponse) Reset() {
 	*x = DepartResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2802,7 @@ func (x *DepartResponse) String() string {
 func (*DepartResponse) ProtoMessage() {}
 
 func (x *DepartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[37]
+	mi := &file_agent_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2815,7 @@ func (x *DepartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DepartResponse.ProtoReflect.Descriptor instead.
 func (*DepartResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DepartResponse) GetParcel() *Parcel {
@@ -2761,7 +2859,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2871,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[38]
+	mi := &file_agent_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2884,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReceiveRequest) GetParcel() *Parcel {
@@ -2877,7 +2975,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +2987,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[39]
+	mi := &file_agent_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +3000,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReceiveResponse) GetSandbox() *Sandbox {
@@ -2939,7 +3037,7 @@ type ArriveRequest struct {
 
 func (x *ArriveRequest) Reset() {
 	*x = ArriveRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3049,7 @@ func (x *ArriveRequest) String() string {
 func (*ArriveRequest) ProtoMessage() {}
 
 func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[40]
+	mi := &file_agent_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3062,7 @@ func (x *ArriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveRequest.ProtoReflect.Descriptor instead.
 func (*ArriveRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ArriveRequest) GetId() string {
@@ -2998,7 +3096,7 @@ type ArriveResponse struct {
 
 func (x *ArriveResponse) Reset() {
 	*x = ArriveResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +3108,7 @@ func (x *ArriveResponse) String() string {
 func (*ArriveResponse) ProtoMessage() {}
 
 func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[41]
+	mi := &file_agent_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +3121,7 @@ func (x *ArriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArriveResponse.ProtoReflect.Descriptor instead.
 func (*ArriveResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ArriveResponse) GetSandbox() *Sandbox {
@@ -3051,7 +3149,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3063,7 +3161,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[42]
+	mi := &file_agent_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3076,7 +3174,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReturnRequest) GetId() string {
@@ -3103,7 +3201,7 @@ type ReturnResponse struct {
 
 func (x *ReturnResponse) Reset() {
 	*x = ReturnResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3213,7 @@ func (x *ReturnResponse) String() string {
 func (*ReturnResponse) ProtoMessage() {}
 
 func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[43]
+	mi := &file_agent_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3226,7 @@ func (x *ReturnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnResponse.ProtoReflect.Descriptor instead.
 func (*ReturnResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReturnResponse) GetSandbox() *Sandbox {
@@ -3158,7 +3256,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3268,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[44]
+	mi := &file_agent_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3281,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ForgetRequest) GetId() string {
@@ -3216,7 +3314,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3228,7 +3326,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[45]
+	mi := &file_agent_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3339,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForgetResponse) GetLoad() *Load {
@@ -3260,7 +3358,7 @@ type RecoverSandboxRequest struct {
 
 func (x *RecoverSandboxRequest) Reset() {
 	*x = RecoverSandboxRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3370,7 @@ func (x *RecoverSandboxRequest) String() string {
 func (*RecoverSandboxRequest) ProtoMessage() {}
 
 func (x *RecoverSandboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[46]
+	mi := &file_agent_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3383,7 @@ func (x *RecoverSandboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverSandboxRequest.ProtoReflect.Descriptor instead.
 func (*RecoverSandboxRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RecoverSandboxRequest) GetId() string {
@@ -3304,7 +3402,7 @@ type RecoverSandboxResponse struct {
 
 func (x *RecoverSandboxResponse) Reset() {
 	*x = RecoverSandboxResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3316,7 +3414,7 @@ func (x *RecoverSandboxResponse) String() string {
 func (*RecoverSandboxResponse) ProtoMessage() {}
 
 func (x *RecoverSandboxResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[47]
+	mi := &file_agent_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3329,7 +3427,7 @@ func (x *RecoverSandboxResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverSandboxResponse.ProtoReflect.Descriptor instead.
 func (*RecoverSandboxResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecoverSandboxResponse) GetSandbox() *Sandbox {
@@ -3350,7 +3448,7 @@ type EvacuateRequest struct {
 
 func (x *EvacuateRequest) Reset() {
 	*x = EvacuateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3460,7 @@ func (x *EvacuateRequest) String() string {
 func (*EvacuateRequest) ProtoMessage() {}
 
 func (x *EvacuateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[48]
+	mi := &file_agent_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3473,7 @@ func (x *EvacuateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvacuateRequest.ProtoReflect.Descriptor instead.
 func (*EvacuateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *EvacuateRequest) GetDeadline() *durationpb.Duration {
@@ -3407,7 +3505,7 @@ type EvacuateResponse struct {
 
 func (x *EvacuateResponse) Reset() {
 	*x = EvacuateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3419,7 +3517,7 @@ func (x *EvacuateResponse) String() string {
 func (*EvacuateResponse) ProtoMessage() {}
 
 func (x *EvacuateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[49]
+	mi := &file_agent_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3530,7 @@ func (x *EvacuateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvacuateResponse.ProtoReflect.Descriptor instead.
 func (*EvacuateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *EvacuateResponse) GetSandboxIds() []string {
@@ -3476,7 +3574,7 @@ type Remaining struct {
 
 func (x *Remaining) Reset() {
 	*x = Remaining{}
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3488,7 +3586,7 @@ func (x *Remaining) String() string {
 func (*Remaining) ProtoMessage() {}
 
 func (x *Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[50]
+	mi := &file_agent_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3501,7 +3599,7 @@ func (x *Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remaining.ProtoReflect.Descriptor instead.
 func (*Remaining) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Remaining) GetKind() string {
@@ -3536,7 +3634,7 @@ type GuardRequest struct {
 
 func (x *GuardRequest) Reset() {
 	*x = GuardRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3646,7 @@ func (x *GuardRequest) String() string {
 func (*GuardRequest) ProtoMessage() {}
 
 func (x *GuardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[51]
+	mi := &file_agent_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3659,7 @@ func (x *GuardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardRequest.ProtoReflect.Descriptor instead.
 func (*GuardRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GuardRequest) GetId() string {
@@ -3593,7 +3691,7 @@ type GuardResponse struct {
 
 func (x *GuardResponse) Reset() {
 	*x = GuardResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3605,7 +3703,7 @@ func (x *GuardResponse) String() string {
 func (*GuardResponse) ProtoMessage() {}
 
 func (x *GuardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[52]
+	mi := &file_agent_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3618,7 +3716,7 @@ func (x *GuardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuardResponse.ProtoReflect.Descriptor instead.
 func (*GuardResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 // Checkpoint is the saved state of a sandbox at one point in time.
@@ -3646,7 +3744,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3658,7 +3756,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[53]
+	mi := &file_agent_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3671,7 +3769,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -3762,7 +3860,7 @@ type GuestSettings struct {
 
 func (x *GuestSettings) Reset() {
 	*x = GuestSettings{}
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3774,7 +3872,7 @@ func (x *GuestSettings) String() string {
 func (*GuestSettings) ProtoMessage() {}
 
 func (x *GuestSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[54]
+	mi := &file_agent_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3787,7 +3885,7 @@ func (x *GuestSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSettings.ProtoReflect.Descriptor instead.
 func (*GuestSettings) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GuestSettings) GetEnv() map[string]string {
@@ -3837,7 +3935,7 @@ type Startup struct {
 
 func (x *Startup) Reset() {
 	*x = Startup{}
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3849,7 +3947,7 @@ func (x *Startup) String() string {
 func (*Startup) ProtoMessage() {}
 
 func (x *Startup) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[55]
+	mi := &file_agent_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +3960,7 @@ func (x *Startup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Startup.ProtoReflect.Descriptor instead.
 func (*Startup) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Startup) GetCommand() string {
@@ -3905,7 +4003,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4015,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[56]
+	mi := &file_agent_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4028,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PauseRequest) GetId() string {
@@ -3985,7 +4083,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4095,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[57]
+	mi := &file_agent_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4108,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PauseResponse) GetSandbox() *Sandbox {
@@ -4052,7 +4150,7 @@ type ResumeRequest struct {
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4064,7 +4162,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[58]
+	mi := &file_agent_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4077,7 +4175,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ResumeRequest) GetId() string {
@@ -4155,7 +4253,7 @@ type ResizeRequest struct {
 
 func (x *ResizeRequest) Reset() {
 	*x = ResizeRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4167,7 +4265,7 @@ func (x *ResizeRequest) String() string {
 func (*ResizeRequest) ProtoMessage() {}
 
 func (x *ResizeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[59]
+	mi := &file_agent_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4180,7 +4278,7 @@ func (x *ResizeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ResizeRequest) GetId() string {
@@ -4214,7 +4312,7 @@ type ResizeResponse struct {
 
 func (x *ResizeResponse) Reset() {
 	*x = ResizeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4226,7 +4324,7 @@ func (x *ResizeResponse) String() string {
 func (*ResizeResponse) ProtoMessage() {}
 
 func (x *ResizeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[60]
+	mi := &file_agent_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4337,7 @@ func (x *ResizeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeResponse.ProtoReflect.Descriptor instead.
 func (*ResizeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ResizeResponse) GetSandbox() *Sandbox {
@@ -4268,7 +4366,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4378,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[61]
+	mi := &file_agent_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4391,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ResumeResponse) GetSandbox() *Sandbox {
@@ -4328,7 +4426,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4438,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[62]
+	mi := &file_agent_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4451,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -4386,7 +4484,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4398,7 +4496,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[63]
+	mi := &file_agent_v1_agent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4509,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{63}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SnapshotResponse) GetCheckpoint() *Checkpoint {
@@ -4433,7 +4531,7 @@ type RollbackRequest struct {
 
 func (x *RollbackRequest) Reset() {
 	*x = RollbackRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4445,7 +4543,7 @@ func (x *RollbackRequest) String() string {
 func (*RollbackRequest) ProtoMessage() {}
 
 func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[64]
+	mi := &file_agent_v1_agent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4458,7 +4556,7 @@ func (x *RollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackRequest.ProtoReflect.Descriptor instead.
 func (*RollbackRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{64}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RollbackRequest) GetId() string {
@@ -4492,7 +4590,7 @@ type RollbackResponse struct {
 
 func (x *RollbackResponse) Reset() {
 	*x = RollbackResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4504,7 +4602,7 @@ func (x *RollbackResponse) String() string {
 func (*RollbackResponse) ProtoMessage() {}
 
 func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[65]
+	mi := &file_agent_v1_agent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4517,7 +4615,7 @@ func (x *RollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackResponse.ProtoReflect.Descriptor instead.
 func (*RollbackResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{65}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RollbackResponse) GetSandbox() *Sandbox {
@@ -4545,7 +4643,7 @@ type RemoveCheckpointRequest struct {
 
 func (x *RemoveCheckpointRequest) Reset() {
 	*x = RemoveCheckpointRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4557,7 +4655,7 @@ func (x *RemoveCheckpointRequest) String() string {
 func (*RemoveCheckpointRequest) ProtoMessage() {}
 
 func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[66]
+	mi := &file_agent_v1_agent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4570,7 +4668,7 @@ func (x *RemoveCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{66}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RemoveCheckpointRequest) GetCheckpointId() string {
@@ -4595,7 +4693,7 @@ type RemoveCheckpointResponse struct {
 
 func (x *RemoveCheckpointResponse) Reset() {
 	*x = RemoveCheckpointResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4705,7 @@ func (x *RemoveCheckpointResponse) String() string {
 func (*RemoveCheckpointResponse) ProtoMessage() {}
 
 func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[67]
+	mi := &file_agent_v1_agent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4718,7 @@ func (x *RemoveCheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCheckpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{67}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
 }
 
 type CancelBuildRequest struct {
@@ -4632,7 +4730,7 @@ type CancelBuildRequest struct {
 
 func (x *CancelBuildRequest) Reset() {
 	*x = CancelBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4742,7 @@ func (x *CancelBuildRequest) String() string {
 func (*CancelBuildRequest) ProtoMessage() {}
 
 func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[68]
+	mi := &file_agent_v1_agent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4755,7 @@ func (x *CancelBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildRequest.ProtoReflect.Descriptor instead.
 func (*CancelBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{68}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CancelBuildRequest) GetBuildId() string {
@@ -4675,7 +4773,7 @@ type CancelBuildResponse struct {
 
 func (x *CancelBuildResponse) Reset() {
 	*x = CancelBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4687,7 +4785,7 @@ func (x *CancelBuildResponse) String() string {
 func (*CancelBuildResponse) ProtoMessage() {}
 
 func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[69]
+	mi := &file_agent_v1_agent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4700,7 +4798,7 @@ func (x *CancelBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBuildResponse.ProtoReflect.Descriptor instead.
 func (*CancelBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{69}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
 }
 
 type PutFileRequest struct {
@@ -4718,7 +4816,7 @@ type PutFileRequest struct {
 
 func (x *PutFileRequest) Reset() {
 	*x = PutFileRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4730,7 +4828,7 @@ func (x *PutFileRequest) String() string {
 func (*PutFileRequest) ProtoMessage() {}
 
 func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[70]
+	mi := &file_agent_v1_agent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4743,7 +4841,7 @@ func (x *PutFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileRequest.ProtoReflect.Descriptor instead.
 func (*PutFileRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{70}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PutFileRequest) GetHash() string {
@@ -4785,7 +4883,7 @@ type PutFileResponse struct {
 
 func (x *PutFileResponse) Reset() {
 	*x = PutFileResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +4895,7 @@ func (x *PutFileResponse) String() string {
 func (*PutFileResponse) ProtoMessage() {}
 
 func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[71]
+	mi := &file_agent_v1_agent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +4908,7 @@ func (x *PutFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFileResponse.ProtoReflect.Descriptor instead.
 func (*PutFileResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{71}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PutFileResponse) GetBytes() int64 {
@@ -4852,7 +4950,7 @@ type PushRequest struct {
 
 func (x *PushRequest) Reset() {
 	*x = PushRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +4962,7 @@ func (x *PushRequest) String() string {
 func (*PushRequest) ProtoMessage() {}
 
 func (x *PushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[72]
+	mi := &file_agent_v1_agent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +4975,7 @@ func (x *PushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushRequest.ProtoReflect.Descriptor instead.
 func (*PushRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{72}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PushRequest) GetBuildId() string {
@@ -4979,7 +5077,7 @@ type PushResponse struct {
 
 func (x *PushResponse) Reset() {
 	*x = PushResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4991,7 +5089,7 @@ func (x *PushResponse) String() string {
 func (*PushResponse) ProtoMessage() {}
 
 func (x *PushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[73]
+	mi := &file_agent_v1_agent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5004,7 +5102,7 @@ func (x *PushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResponse.ProtoReflect.Descriptor instead.
 func (*PushResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{73}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
 }
 
 // ImageConfig is an image's configuration, except GuestSettings.
@@ -5024,7 +5122,7 @@ type ImageConfig struct {
 
 func (x *ImageConfig) Reset() {
 	*x = ImageConfig{}
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5134,7 @@ func (x *ImageConfig) String() string {
 func (*ImageConfig) ProtoMessage() {}
 
 func (x *ImageConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[74]
+	mi := &file_agent_v1_agent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5147,7 @@ func (x *ImageConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageConfig.ProtoReflect.Descriptor instead.
 func (*ImageConfig) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{74}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ImageConfig) GetSource() string {
@@ -5106,7 +5204,7 @@ type DescribeImageRequest struct {
 
 func (x *DescribeImageRequest) Reset() {
 	*x = DescribeImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5118,7 +5216,7 @@ func (x *DescribeImageRequest) String() string {
 func (*DescribeImageRequest) ProtoMessage() {}
 
 func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[75]
+	mi := &file_agent_v1_agent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5131,7 +5229,7 @@ func (x *DescribeImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageRequest.ProtoReflect.Descriptor instead.
 func (*DescribeImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{75}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DescribeImageRequest) GetSources() []string {
@@ -5166,7 +5264,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5178,7 +5276,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[76]
+	mi := &file_agent_v1_agent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5191,7 +5289,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{76}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ResolveImageRequest) GetSource() string {
@@ -5248,7 +5346,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5260,7 +5358,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[77]
+	mi := &file_agent_v1_agent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5273,7 +5371,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{77}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ResolveImageResponse) GetDigest() string {
@@ -5307,7 +5405,7 @@ type ImageLayer struct {
 
 func (x *ImageLayer) Reset() {
 	*x = ImageLayer{}
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5319,7 +5417,7 @@ func (x *ImageLayer) String() string {
 func (*ImageLayer) ProtoMessage() {}
 
 func (x *ImageLayer) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[78]
+	mi := &file_agent_v1_agent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5332,7 +5430,7 @@ func (x *ImageLayer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageLayer.ProtoReflect.Descriptor instead.
 func (*ImageLayer) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{78}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ImageLayer) GetDigest() string {
@@ -5362,7 +5460,7 @@ type EstimatePullRequest struct {
 
 func (x *EstimatePullRequest) Reset() {
 	*x = EstimatePullRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5472,7 @@ func (x *EstimatePullRequest) String() string {
 func (*EstimatePullRequest) ProtoMessage() {}
 
 func (x *EstimatePullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[79]
+	mi := &file_agent_v1_agent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5485,7 @@ func (x *EstimatePullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EstimatePullRequest.ProtoReflect.Descriptor instead.
 func (*EstimatePullRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{79}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EstimatePullRequest) GetSource() string {
@@ -5423,7 +5521,7 @@ type EstimatePullResponse struct {
 
 func (x *EstimatePullResponse) Reset() {
 	*x = EstimatePullResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5533,7 @@ func (x *EstimatePullResponse) String() string {
 func (*EstimatePullResponse) ProtoMessage() {}
 
 func (x *EstimatePullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[80]
+	mi := &file_agent_v1_agent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5546,7 @@ func (x *EstimatePullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EstimatePullResponse.ProtoReflect.Descriptor instead.
 func (*EstimatePullResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{80}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EstimatePullResponse) GetDownloadBytes() int64 {
@@ -5479,7 +5577,7 @@ type DescribeImageResponse struct {
 
 func (x *DescribeImageResponse) Reset() {
 	*x = DescribeImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5491,7 +5589,7 @@ func (x *DescribeImageResponse) String() string {
 func (*DescribeImageResponse) ProtoMessage() {}
 
 func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[81]
+	mi := &file_agent_v1_agent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5504,7 +5602,7 @@ func (x *DescribeImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeImageResponse.ProtoReflect.Descriptor instead.
 func (*DescribeImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{81}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DescribeImageResponse) GetConfig() *ImageConfig {
@@ -5553,7 +5651,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5565,7 +5663,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[82]
+	mi := &file_agent_v1_agent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5578,7 +5676,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{82}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Resources) GetMilliCpu() int64 {
@@ -5678,7 +5776,7 @@ type Sandbox struct {
 
 func (x *Sandbox) Reset() {
 	*x = Sandbox{}
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5690,7 +5788,7 @@ func (x *Sandbox) String() string {
 func (*Sandbox) ProtoMessage() {}
 
 func (x *Sandbox) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[83]
+	mi := &file_agent_v1_agent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5703,7 +5801,7 @@ func (x *Sandbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sandbox.ProtoReflect.Descriptor instead.
 func (*Sandbox) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{83}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Sandbox) GetId() string {
@@ -6019,7 +6117,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6129,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[84]
+	mi := &file_agent_v1_agent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6142,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{84}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -6081,7 +6179,7 @@ type RecoveryPoint struct {
 
 func (x *RecoveryPoint) Reset() {
 	*x = RecoveryPoint{}
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6093,7 +6191,7 @@ func (x *RecoveryPoint) String() string {
 func (*RecoveryPoint) ProtoMessage() {}
 
 func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[85]
+	mi := &file_agent_v1_agent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6106,7 +6204,7 @@ func (x *RecoveryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPoint.ProtoReflect.Descriptor instead.
 func (*RecoveryPoint) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{85}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RecoveryPoint) GetCheckpointId() string {
@@ -6154,7 +6252,7 @@ type EgressRules struct {
 
 func (x *EgressRules) Reset() {
 	*x = EgressRules{}
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6264,7 @@ func (x *EgressRules) String() string {
 func (*EgressRules) ProtoMessage() {}
 
 func (x *EgressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[86]
+	mi := &file_agent_v1_agent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6277,7 @@ func (x *EgressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressRules.ProtoReflect.Descriptor instead.
 func (*EgressRules) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{86}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *EgressRules) GetAllow() []string {
@@ -6246,7 +6344,7 @@ type Ports struct {
 
 func (x *Ports) Reset() {
 	*x = Ports{}
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6258,7 +6356,7 @@ func (x *Ports) String() string {
 func (*Ports) ProtoMessage() {}
 
 func (x *Ports) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[87]
+	mi := &file_agent_v1_agent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6271,7 +6369,7 @@ func (x *Ports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ports.ProtoReflect.Descriptor instead.
 func (*Ports) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{87}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Ports) GetClosed() bool {
@@ -6347,7 +6445,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6359,7 +6457,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[88]
+	mi := &file_agent_v1_agent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6372,7 +6470,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{88}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateRequest) GetTemplateId() string {
@@ -6581,7 +6679,7 @@ type CreateResponse struct {
 
 func (x *CreateResponse) Reset() {
 	*x = CreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +6691,7 @@ func (x *CreateResponse) String() string {
 func (*CreateResponse) ProtoMessage() {}
 
 func (x *CreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[89]
+	mi := &file_agent_v1_agent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +6704,7 @@ func (x *CreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResponse.ProtoReflect.Descriptor instead.
 func (*CreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{89}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CreateResponse) GetSandbox() *Sandbox {
@@ -6632,7 +6730,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6644,7 +6742,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[90]
+	mi := &file_agent_v1_agent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6657,7 +6755,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{90}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *GetRequest) GetId() string {
@@ -6676,7 +6774,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6688,7 +6786,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[91]
+	mi := &file_agent_v1_agent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6701,7 +6799,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{91}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *GetResponse) GetSandbox() *Sandbox {
@@ -6720,7 +6818,7 @@ type CancelCreateRequest struct {
 
 func (x *CancelCreateRequest) Reset() {
 	*x = CancelCreateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6830,7 @@ func (x *CancelCreateRequest) String() string {
 func (*CancelCreateRequest) ProtoMessage() {}
 
 func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[92]
+	mi := &file_agent_v1_agent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6745,7 +6843,7 @@ func (x *CancelCreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateRequest.ProtoReflect.Descriptor instead.
 func (*CancelCreateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{92}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CancelCreateRequest) GetReservation() uint64 {
@@ -6763,7 +6861,7 @@ type CancelCreateResponse struct {
 
 func (x *CancelCreateResponse) Reset() {
 	*x = CancelCreateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6775,7 +6873,7 @@ func (x *CancelCreateResponse) String() string {
 func (*CancelCreateResponse) ProtoMessage() {}
 
 func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[93]
+	mi := &file_agent_v1_agent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6788,7 +6886,7 @@ func (x *CancelCreateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCreateResponse.ProtoReflect.Descriptor instead.
 func (*CancelCreateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{93}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
 }
 
 type KillRequest struct {
@@ -6805,7 +6903,7 @@ type KillRequest struct {
 
 func (x *KillRequest) Reset() {
 	*x = KillRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6817,7 +6915,7 @@ func (x *KillRequest) String() string {
 func (*KillRequest) ProtoMessage() {}
 
 func (x *KillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[94]
+	mi := &file_agent_v1_agent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +6928,7 @@ func (x *KillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillRequest.ProtoReflect.Descriptor instead.
 func (*KillRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{94}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *KillRequest) GetId() string {
@@ -6871,7 +6969,7 @@ type KillResponse struct {
 
 func (x *KillResponse) Reset() {
 	*x = KillResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +6981,7 @@ func (x *KillResponse) String() string {
 func (*KillResponse) ProtoMessage() {}
 
 func (x *KillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[95]
+	mi := &file_agent_v1_agent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6896,7 +6994,7 @@ func (x *KillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KillResponse.ProtoReflect.Descriptor instead.
 func (*KillResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{95}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *KillResponse) GetLoad() *Load {
@@ -6921,7 +7019,7 @@ type SetTimeoutRequest struct {
 
 func (x *SetTimeoutRequest) Reset() {
 	*x = SetTimeoutRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6933,7 +7031,7 @@ func (x *SetTimeoutRequest) String() string {
 func (*SetTimeoutRequest) ProtoMessage() {}
 
 func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[96]
+	mi := &file_agent_v1_agent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6946,7 +7044,7 @@ func (x *SetTimeoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutRequest.ProtoReflect.Descriptor instead.
 func (*SetTimeoutRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{96}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetTimeoutRequest) GetId() string {
@@ -6986,7 +7084,7 @@ type SetTimeoutResponse struct {
 
 func (x *SetTimeoutResponse) Reset() {
 	*x = SetTimeoutResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6998,7 +7096,7 @@ func (x *SetTimeoutResponse) String() string {
 func (*SetTimeoutResponse) ProtoMessage() {}
 
 func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[97]
+	mi := &file_agent_v1_agent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7011,7 +7109,7 @@ func (x *SetTimeoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeoutResponse.ProtoReflect.Descriptor instead.
 func (*SetTimeoutResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{97}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetTimeoutResponse) GetSandbox() *Sandbox {
@@ -7031,7 +7129,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +7141,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[98]
+	mi := &file_agent_v1_agent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +7154,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{98}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -7082,7 +7180,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +7192,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[99]
+	mi := &file_agent_v1_agent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7107,7 +7205,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{99}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SetMetadataResponse) GetSandbox() *Sandbox {
@@ -7128,7 +7226,7 @@ type SetEgressRequest struct {
 
 func (x *SetEgressRequest) Reset() {
 	*x = SetEgressRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7140,7 +7238,7 @@ func (x *SetEgressRequest) String() string {
 func (*SetEgressRequest) ProtoMessage() {}
 
 func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[100]
+	mi := &file_agent_v1_agent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7153,7 +7251,7 @@ func (x *SetEgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{100}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetEgressRequest) GetId() string {
@@ -7179,7 +7277,7 @@ type SetEgressResponse struct {
 
 func (x *SetEgressResponse) Reset() {
 	*x = SetEgressResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7191,7 +7289,7 @@ func (x *SetEgressResponse) String() string {
 func (*SetEgressResponse) ProtoMessage() {}
 
 func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[101]
+	mi := &file_agent_v1_agent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7204,7 +7302,7 @@ func (x *SetEgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{101}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SetEgressResponse) GetSandbox() *Sandbox {
@@ -7225,7 +7323,7 @@ type SetEgressCredentialsRequest struct {
 
 func (x *SetEgressCredentialsRequest) Reset() {
 	*x = SetEgressCredentialsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7237,7 +7335,7 @@ func (x *SetEgressCredentialsRequest) String() string {
 func (*SetEgressCredentialsRequest) ProtoMessage() {}
 
 func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[102]
+	mi := &file_agent_v1_agent_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7250,7 +7348,7 @@ func (x *SetEgressCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{102}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SetEgressCredentialsRequest) GetId() string {
@@ -7275,7 +7373,7 @@ type SetEgressCredentialsResponse struct {
 
 func (x *SetEgressCredentialsResponse) Reset() {
 	*x = SetEgressCredentialsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7287,7 +7385,7 @@ func (x *SetEgressCredentialsResponse) String() string {
 func (*SetEgressCredentialsResponse) ProtoMessage() {}
 
 func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[103]
+	mi := &file_agent_v1_agent_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7300,7 +7398,7 @@ func (x *SetEgressCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEgressCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetEgressCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{103}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
 }
 
 type EgressLogRequest struct {
@@ -7315,7 +7413,7 @@ type EgressLogRequest struct {
 
 func (x *EgressLogRequest) Reset() {
 	*x = EgressLogRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7425,7 @@ func (x *EgressLogRequest) String() string {
 func (*EgressLogRequest) ProtoMessage() {}
 
 func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[104]
+	mi := &file_agent_v1_agent_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7438,7 @@ func (x *EgressLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogRequest.ProtoReflect.Descriptor instead.
 func (*EgressLogRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{104}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *EgressLogRequest) GetId() string {
@@ -7385,7 +7483,7 @@ type EgressEntry struct {
 
 func (x *EgressEntry) Reset() {
 	*x = EgressEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7495,7 @@ func (x *EgressEntry) String() string {
 func (*EgressEntry) ProtoMessage() {}
 
 func (x *EgressEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[105]
+	mi := &file_agent_v1_agent_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7508,7 @@ func (x *EgressEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressEntry.ProtoReflect.Descriptor instead.
 func (*EgressEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{105}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *EgressEntry) GetTime() *timestamppb.Timestamp {
@@ -7506,7 +7604,7 @@ type EgressLogResponse struct {
 
 func (x *EgressLogResponse) Reset() {
 	*x = EgressLogResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7518,7 +7616,7 @@ func (x *EgressLogResponse) String() string {
 func (*EgressLogResponse) ProtoMessage() {}
 
 func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[106]
+	mi := &file_agent_v1_agent_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7531,7 +7629,7 @@ func (x *EgressLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressLogResponse.ProtoReflect.Descriptor instead.
 func (*EgressLogResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{106}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *EgressLogResponse) GetEntries() []*EgressEntry {
@@ -7552,7 +7650,7 @@ type MetricsRequest struct {
 
 func (x *MetricsRequest) Reset() {
 	*x = MetricsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7662,7 @@ func (x *MetricsRequest) String() string {
 func (*MetricsRequest) ProtoMessage() {}
 
 func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[107]
+	mi := &file_agent_v1_agent_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7675,7 @@ func (x *MetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsRequest.ProtoReflect.Descriptor instead.
 func (*MetricsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{107}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MetricsRequest) GetId() string {
@@ -7618,7 +7716,7 @@ type MetricSample struct {
 
 func (x *MetricSample) Reset() {
 	*x = MetricSample{}
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7630,7 +7728,7 @@ func (x *MetricSample) String() string {
 func (*MetricSample) ProtoMessage() {}
 
 func (x *MetricSample) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[108]
+	mi := &file_agent_v1_agent_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7643,7 +7741,7 @@ func (x *MetricSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricSample.ProtoReflect.Descriptor instead.
 func (*MetricSample) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{108}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *MetricSample) GetTime() *timestamppb.Timestamp {
@@ -7711,7 +7809,7 @@ type MetricsResponse struct {
 
 func (x *MetricsResponse) Reset() {
 	*x = MetricsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7821,7 @@ func (x *MetricsResponse) String() string {
 func (*MetricsResponse) ProtoMessage() {}
 
 func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[109]
+	mi := &file_agent_v1_agent_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7736,7 +7834,7 @@ func (x *MetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsResponse.ProtoReflect.Descriptor instead.
 func (*MetricsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{109}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *MetricsResponse) GetSamples() []*MetricSample {
@@ -7757,7 +7855,7 @@ type LogsRequest struct {
 
 func (x *LogsRequest) Reset() {
 	*x = LogsRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7769,7 +7867,7 @@ func (x *LogsRequest) String() string {
 func (*LogsRequest) ProtoMessage() {}
 
 func (x *LogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[110]
+	mi := &file_agent_v1_agent_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7782,7 +7880,7 @@ func (x *LogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsRequest.ProtoReflect.Descriptor instead.
 func (*LogsRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{110}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *LogsRequest) GetId() string {
@@ -7820,7 +7918,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7832,7 +7930,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[111]
+	mi := &file_agent_v1_agent_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7845,7 +7943,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{111}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
@@ -7892,7 +7990,7 @@ type LogsResponse struct {
 
 func (x *LogsResponse) Reset() {
 	*x = LogsResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8002,7 @@ func (x *LogsResponse) String() string {
 func (*LogsResponse) ProtoMessage() {}
 
 func (x *LogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[112]
+	mi := &file_agent_v1_agent_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7917,7 +8015,7 @@ func (x *LogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsResponse.ProtoReflect.Descriptor instead.
 func (*LogsResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{112}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *LogsResponse) GetEntries() []*LogEntry {
@@ -7984,7 +8082,7 @@ type BuildRequest struct {
 
 func (x *BuildRequest) Reset() {
 	*x = BuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7996,7 +8094,7 @@ func (x *BuildRequest) String() string {
 func (*BuildRequest) ProtoMessage() {}
 
 func (x *BuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[113]
+	mi := &file_agent_v1_agent_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8009,7 +8107,7 @@ func (x *BuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildRequest.ProtoReflect.Descriptor instead.
 func (*BuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{113}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *BuildRequest) GetTemplateId() string {
@@ -8208,7 +8306,7 @@ type BuildStep struct {
 
 func (x *BuildStep) Reset() {
 	*x = BuildStep{}
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8220,7 +8318,7 @@ func (x *BuildStep) String() string {
 func (*BuildStep) ProtoMessage() {}
 
 func (x *BuildStep) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[114]
+	mi := &file_agent_v1_agent_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8233,7 +8331,7 @@ func (x *BuildStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildStep.ProtoReflect.Descriptor instead.
 func (*BuildStep) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{114}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *BuildStep) GetType() string {
@@ -8273,7 +8371,7 @@ type BuildResponse struct {
 
 func (x *BuildResponse) Reset() {
 	*x = BuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8285,7 +8383,7 @@ func (x *BuildResponse) String() string {
 func (*BuildResponse) ProtoMessage() {}
 
 func (x *BuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[115]
+	mi := &file_agent_v1_agent_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8298,7 +8396,7 @@ func (x *BuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildResponse.ProtoReflect.Descriptor instead.
 func (*BuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{115}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BuildResponse) GetBuildId() string {
@@ -8321,7 +8419,7 @@ type GetBuildRequest struct {
 
 func (x *GetBuildRequest) Reset() {
 	*x = GetBuildRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8333,7 +8431,7 @@ func (x *GetBuildRequest) String() string {
 func (*GetBuildRequest) ProtoMessage() {}
 
 func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[116]
+	mi := &file_agent_v1_agent_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8346,7 +8444,7 @@ func (x *GetBuildRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildRequest.ProtoReflect.Descriptor instead.
 func (*GetBuildRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{116}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GetBuildRequest) GetBuildId() string {
@@ -8421,7 +8519,7 @@ type GetBuildResponse struct {
 
 func (x *GetBuildResponse) Reset() {
 	*x = GetBuildResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8433,7 +8531,7 @@ func (x *GetBuildResponse) String() string {
 func (*GetBuildResponse) ProtoMessage() {}
 
 func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[117]
+	mi := &file_agent_v1_agent_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8446,7 +8544,7 @@ func (x *GetBuildResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBuildResponse.ProtoReflect.Descriptor instead.
 func (*GetBuildResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{117}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetBuildResponse) GetState() BuildState {
@@ -8613,7 +8711,7 @@ type RemoveTemplateRequest struct {
 
 func (x *RemoveTemplateRequest) Reset() {
 	*x = RemoveTemplateRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8625,7 +8723,7 @@ func (x *RemoveTemplateRequest) String() string {
 func (*RemoveTemplateRequest) ProtoMessage() {}
 
 func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[118]
+	mi := &file_agent_v1_agent_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8638,7 +8736,7 @@ func (x *RemoveTemplateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{118}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RemoveTemplateRequest) GetTemplateId() string {
@@ -8663,7 +8761,7 @@ type RemoveTemplateResponse struct {
 
 func (x *RemoveTemplateResponse) Reset() {
 	*x = RemoveTemplateResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8675,7 +8773,7 @@ func (x *RemoveTemplateResponse) String() string {
 func (*RemoveTemplateResponse) ProtoMessage() {}
 
 func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[119]
+	mi := &file_agent_v1_agent_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8688,7 +8786,7 @@ func (x *RemoveTemplateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTemplateResponse.ProtoReflect.Descriptor instead.
 func (*RemoveTemplateResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{119}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
 }
 
 type ListTemplateImagesRequest struct {
@@ -8699,7 +8797,7 @@ type ListTemplateImagesRequest struct {
 
 func (x *ListTemplateImagesRequest) Reset() {
 	*x = ListTemplateImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8711,7 +8809,7 @@ func (x *ListTemplateImagesRequest) String() string {
 func (*ListTemplateImagesRequest) ProtoMessage() {}
 
 func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[120]
+	mi := &file_agent_v1_agent_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8724,7 +8822,7 @@ func (x *ListTemplateImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{120}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
 }
 
 type ListTemplateImagesResponse struct {
@@ -8736,7 +8834,7 @@ type ListTemplateImagesResponse struct {
 
 func (x *ListTemplateImagesResponse) Reset() {
 	*x = ListTemplateImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8748,7 +8846,7 @@ func (x *ListTemplateImagesResponse) String() string {
 func (*ListTemplateImagesResponse) ProtoMessage() {}
 
 func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[121]
+	mi := &file_agent_v1_agent_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8761,7 +8859,7 @@ func (x *ListTemplateImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTemplateImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListTemplateImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{121}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListTemplateImagesResponse) GetImages() []*TemplateImage {
@@ -8782,7 +8880,7 @@ type TemplateImage struct {
 
 func (x *TemplateImage) Reset() {
 	*x = TemplateImage{}
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8794,7 +8892,7 @@ func (x *TemplateImage) String() string {
 func (*TemplateImage) ProtoMessage() {}
 
 func (x *TemplateImage) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[122]
+	mi := &file_agent_v1_agent_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8807,7 +8905,7 @@ func (x *TemplateImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TemplateImage.ProtoReflect.Descriptor instead.
 func (*TemplateImage) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{122}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *TemplateImage) GetDigest() string {
@@ -8834,7 +8932,7 @@ type ListUnusedImagesRequest struct {
 
 func (x *ListUnusedImagesRequest) Reset() {
 	*x = ListUnusedImagesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +8944,7 @@ func (x *ListUnusedImagesRequest) String() string {
 func (*ListUnusedImagesRequest) ProtoMessage() {}
 
 func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[123]
+	mi := &file_agent_v1_agent_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +8957,7 @@ func (x *ListUnusedImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{123}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListUnusedImagesRequest) GetNeedBytes() int64 {
@@ -8883,7 +8981,7 @@ type ListUnusedImagesResponse struct {
 
 func (x *ListUnusedImagesResponse) Reset() {
 	*x = ListUnusedImagesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8895,7 +8993,7 @@ func (x *ListUnusedImagesResponse) String() string {
 func (*ListUnusedImagesResponse) ProtoMessage() {}
 
 func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[124]
+	mi := &file_agent_v1_agent_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8908,7 +9006,7 @@ func (x *ListUnusedImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnusedImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListUnusedImagesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{124}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ListUnusedImagesResponse) GetImageDigests() []string {
@@ -8953,7 +9051,7 @@ type EvictImageRequest struct {
 
 func (x *EvictImageRequest) Reset() {
 	*x = EvictImageRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8965,7 +9063,7 @@ func (x *EvictImageRequest) String() string {
 func (*EvictImageRequest) ProtoMessage() {}
 
 func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[125]
+	mi := &file_agent_v1_agent_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8978,7 +9076,7 @@ func (x *EvictImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageRequest.ProtoReflect.Descriptor instead.
 func (*EvictImageRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{125}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *EvictImageRequest) GetImageDigest() string {
@@ -9043,7 +9141,7 @@ type EvictImageResponse struct {
 
 func (x *EvictImageResponse) Reset() {
 	*x = EvictImageResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9055,7 +9153,7 @@ func (x *EvictImageResponse) String() string {
 func (*EvictImageResponse) ProtoMessage() {}
 
 func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[126]
+	mi := &file_agent_v1_agent_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9068,7 +9166,7 @@ func (x *EvictImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvictImageResponse.ProtoReflect.Descriptor instead.
 func (*EvictImageResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{126}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *EvictImageResponse) GetEvicted() bool {
@@ -9105,7 +9203,7 @@ type StoreImageCopyRequest struct {
 
 func (x *StoreImageCopyRequest) Reset() {
 	*x = StoreImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9117,7 +9215,7 @@ func (x *StoreImageCopyRequest) String() string {
 func (*StoreImageCopyRequest) ProtoMessage() {}
 
 func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[127]
+	mi := &file_agent_v1_agent_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9130,7 +9228,7 @@ func (x *StoreImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{127}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *StoreImageCopyRequest) GetImageDigest() string {
@@ -9162,7 +9260,7 @@ type StoreImageCopyResponse struct {
 
 func (x *StoreImageCopyResponse) Reset() {
 	*x = StoreImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9272,7 @@ func (x *StoreImageCopyResponse) String() string {
 func (*StoreImageCopyResponse) ProtoMessage() {}
 
 func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[128]
+	mi := &file_agent_v1_agent_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9187,7 +9285,7 @@ func (x *StoreImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*StoreImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{128}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
 }
 
 type ListImageCopiesRequest struct {
@@ -9198,7 +9296,7 @@ type ListImageCopiesRequest struct {
 
 func (x *ListImageCopiesRequest) Reset() {
 	*x = ListImageCopiesRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9210,7 +9308,7 @@ func (x *ListImageCopiesRequest) String() string {
 func (*ListImageCopiesRequest) ProtoMessage() {}
 
 func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[129]
+	mi := &file_agent_v1_agent_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9223,7 +9321,7 @@ func (x *ListImageCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{129}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{131}
 }
 
 type ListImageCopiesResponse struct {
@@ -9236,7 +9334,7 @@ type ListImageCopiesResponse struct {
 
 func (x *ListImageCopiesResponse) Reset() {
 	*x = ListImageCopiesResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9248,7 +9346,7 @@ func (x *ListImageCopiesResponse) String() string {
 func (*ListImageCopiesResponse) ProtoMessage() {}
 
 func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[130]
+	mi := &file_agent_v1_agent_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9261,7 +9359,7 @@ func (x *ListImageCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImageCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListImageCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{130}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListImageCopiesResponse) GetCopies() map[string]bool {
@@ -9280,7 +9378,7 @@ type RemoveImageCopyRequest struct {
 
 func (x *RemoveImageCopyRequest) Reset() {
 	*x = RemoveImageCopyRequest{}
-	mi := &file_agent_v1_agent_proto_msgTypes[131]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9292,7 +9390,7 @@ func (x *RemoveImageCopyRequest) String() string {
 func (*RemoveImageCopyRequest) ProtoMessage() {}
 
 func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[131]
+	mi := &file_agent_v1_agent_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9305,7 +9403,7 @@ func (x *RemoveImageCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyRequest.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyRequest) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{131}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RemoveImageCopyRequest) GetName() string {
@@ -9323,7 +9421,7 @@ type RemoveImageCopyResponse struct {
 
 func (x *RemoveImageCopyResponse) Reset() {
 	*x = RemoveImageCopyResponse{}
-	mi := &file_agent_v1_agent_proto_msgTypes[132]
+	mi := &file_agent_v1_agent_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9335,7 +9433,7 @@ func (x *RemoveImageCopyResponse) String() string {
 func (*RemoveImageCopyResponse) ProtoMessage() {}
 
 func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[132]
+	mi := &file_agent_v1_agent_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9348,7 +9446,7 @@ func (x *RemoveImageCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveImageCopyResponse.ProtoReflect.Descriptor instead.
 func (*RemoveImageCopyResponse) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{132}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{134}
 }
 
 type Load struct {
@@ -9383,7 +9481,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_agent_v1_agent_proto_msgTypes[133]
+	mi := &file_agent_v1_agent_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9395,7 +9493,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[133]
+	mi := &file_agent_v1_agent_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9408,7 +9506,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{133}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Load) GetCapacity() *Resources {
@@ -9536,7 +9634,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_agent_v1_agent_proto_msgTypes[134]
+	mi := &file_agent_v1_agent_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9548,7 +9646,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_agent_v1_agent_proto_msgTypes[134]
+	mi := &file_agent_v1_agent_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9561,7 +9659,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_agent_v1_agent_proto_rawDescGZIP(), []int{134}
+	return file_agent_v1_agent_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -9729,6 +9827,11 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x05mount\x18\x02 \x01(\v2\x15.agent.v1.VolumeMountR\x05mount\"B\n" +
 	"\x13MountVolumeResponse\x12+\n" +
+	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\":\n" +
+	"\x14UnmountVolumeRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"D\n" +
+	"\x15UnmountVolumeResponse\x12+\n" +
 	"\asandbox\x18\x01 \x01(\v2\x11.agent.v1.SandboxR\asandbox\"O\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
@@ -10431,7 +10534,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x17BUILD_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BUILD_STATE_BUILDING\x10\x01\x12\x15\n" +
 	"\x11BUILD_STATE_READY\x10\x02\x12\x16\n" +
-	"\x12BUILD_STATE_FAILED\x10\x032\xb5\x1d\n" +
+	"\x12BUILD_STATE_FAILED\x10\x032\x87\x1e\n" +
 	"\fAgentService\x12;\n" +
 	"\x06Create\x12\x17.agent.v1.CreateRequest\x1a\x18.agent.v1.CreateResponse\x12M\n" +
 	"\fCancelCreate\x12\x1d.agent.v1.CancelCreateRequest\x1a\x1e.agent.v1.CancelCreateResponse\x122\n" +
@@ -10483,7 +10586,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\rReleaseVolume\x12\x1e.agent.v1.ReleaseVolumeRequest\x1a\x1f.agent.v1.ReleaseVolumeResponse\x12J\n" +
 	"\vListVolumes\x12\x1c.agent.v1.ListVolumesRequest\x1a\x1d.agent.v1.ListVolumesResponse\x12P\n" +
 	"\rMeasureVolume\x12\x1e.agent.v1.MeasureVolumeRequest\x1a\x1f.agent.v1.MeasureVolumeResponse\x12J\n" +
-	"\vMountVolume\x12\x1c.agent.v1.MountVolumeRequest\x1a\x1d.agent.v1.MountVolumeResponse\x12M\n" +
+	"\vMountVolume\x12\x1c.agent.v1.MountVolumeRequest\x1a\x1d.agent.v1.MountVolumeResponse\x12P\n" +
+	"\rUnmountVolume\x12\x1e.agent.v1.UnmountVolumeRequest\x1a\x1f.agent.v1.UnmountVolumeResponse\x12M\n" +
 	"\fProbeStorage\x12\x1d.agent.v1.ProbeStorageRequest\x1a\x1e.agent.v1.ProbeStorageResponse\x12J\n" +
 	"\vSetNetworks\x12\x1c.agent.v1.SetNetworksRequest\x1a\x1d.agent.v1.SetNetworksResponse\x12V\n" +
 	"\x0fListConnections\x12 .agent.v1.ListConnectionsRequest\x1a!.agent.v1.ListConnectionsResponseBDZBgithub.com/cloister-dev/cloister/internal/rpc/gen/agent/v1;agentv1b\x06proto3"
@@ -10501,7 +10605,7 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
+var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
 var file_agent_v1_agent_proto_goTypes = []any{
 	(Evacuation)(0),                      // 0: agent.v1.Evacuation
 	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
@@ -10537,136 +10641,138 @@ var file_agent_v1_agent_proto_goTypes = []any{
 	(*VolumeMount)(nil),                  // 31: agent.v1.VolumeMount
 	(*MountVolumeRequest)(nil),           // 32: agent.v1.MountVolumeRequest
 	(*MountVolumeResponse)(nil),          // 33: agent.v1.MountVolumeResponse
-	(*Peer)(nil),                         // 34: agent.v1.Peer
-	(*FetchRequest)(nil),                 // 35: agent.v1.FetchRequest
-	(*FetchResponse)(nil),                // 36: agent.v1.FetchResponse
-	(*StoreRequest)(nil),                 // 37: agent.v1.StoreRequest
-	(*StoreResponse)(nil),                // 38: agent.v1.StoreResponse
-	(*Parcel)(nil),                       // 39: agent.v1.Parcel
-	(*DepartRequest)(nil),                // 40: agent.v1.DepartRequest
-	(*DepartResponse)(nil),               // 41: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),               // 42: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),              // 43: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),                // 44: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),               // 45: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),                // 46: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),               // 47: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),                // 48: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),               // 49: agent.v1.ForgetResponse
-	(*RecoverSandboxRequest)(nil),        // 50: agent.v1.RecoverSandboxRequest
-	(*RecoverSandboxResponse)(nil),       // 51: agent.v1.RecoverSandboxResponse
-	(*EvacuateRequest)(nil),              // 52: agent.v1.EvacuateRequest
-	(*EvacuateResponse)(nil),             // 53: agent.v1.EvacuateResponse
-	(*Remaining)(nil),                    // 54: agent.v1.Remaining
-	(*GuardRequest)(nil),                 // 55: agent.v1.GuardRequest
-	(*GuardResponse)(nil),                // 56: agent.v1.GuardResponse
-	(*Checkpoint)(nil),                   // 57: agent.v1.Checkpoint
-	(*GuestSettings)(nil),                // 58: agent.v1.GuestSettings
-	(*Startup)(nil),                      // 59: agent.v1.Startup
-	(*PauseRequest)(nil),                 // 60: agent.v1.PauseRequest
-	(*PauseResponse)(nil),                // 61: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),                // 62: agent.v1.ResumeRequest
-	(*ResizeRequest)(nil),                // 63: agent.v1.ResizeRequest
-	(*ResizeResponse)(nil),               // 64: agent.v1.ResizeResponse
-	(*ResumeResponse)(nil),               // 65: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),              // 66: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),             // 67: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),              // 68: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),             // 69: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),      // 70: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil),     // 71: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),           // 72: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),          // 73: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),               // 74: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),              // 75: agent.v1.PutFileResponse
-	(*PushRequest)(nil),                  // 76: agent.v1.PushRequest
-	(*PushResponse)(nil),                 // 77: agent.v1.PushResponse
-	(*ImageConfig)(nil),                  // 78: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),         // 79: agent.v1.DescribeImageRequest
-	(*ResolveImageRequest)(nil),          // 80: agent.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),         // 81: agent.v1.ResolveImageResponse
-	(*ImageLayer)(nil),                   // 82: agent.v1.ImageLayer
-	(*EstimatePullRequest)(nil),          // 83: agent.v1.EstimatePullRequest
-	(*EstimatePullResponse)(nil),         // 84: agent.v1.EstimatePullResponse
-	(*DescribeImageResponse)(nil),        // 85: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 86: agent.v1.Resources
-	(*Sandbox)(nil),                      // 87: agent.v1.Sandbox
-	(*Loss)(nil),                         // 88: agent.v1.Loss
-	(*RecoveryPoint)(nil),                // 89: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 90: agent.v1.EgressRules
-	(*Ports)(nil),                        // 91: agent.v1.Ports
-	(*CreateRequest)(nil),                // 92: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 93: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 94: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 95: agent.v1.GetResponse
-	(*CancelCreateRequest)(nil),          // 96: agent.v1.CancelCreateRequest
-	(*CancelCreateResponse)(nil),         // 97: agent.v1.CancelCreateResponse
-	(*KillRequest)(nil),                  // 98: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 99: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 100: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 101: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 102: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 103: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 104: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 105: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 106: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 107: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 108: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 109: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 110: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 111: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 112: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 113: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 114: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 115: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 116: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 117: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 118: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 119: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 120: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 121: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 122: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 123: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 124: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 125: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 126: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 127: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 128: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 129: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 130: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 131: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 132: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 133: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 134: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 135: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 136: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 137: agent.v1.Load
-	(*HostProblem)(nil),                  // 138: agent.v1.HostProblem
-	nil,                                  // 139: agent.v1.Storage.ParametersEntry
-	nil,                                  // 140: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 141: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 142: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 143: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 144: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 145: agent.v1.ResolveImageResponse.ManifestsEntry
-	nil,                                  // 146: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 147: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 148: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 149: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 150: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 151: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 152: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 153: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 154: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 155: agent.v1.BuildRequest.ManifestsEntry
-	nil,                                  // 156: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 157: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 158: google.protobuf.Duration
+	(*UnmountVolumeRequest)(nil),         // 34: agent.v1.UnmountVolumeRequest
+	(*UnmountVolumeResponse)(nil),        // 35: agent.v1.UnmountVolumeResponse
+	(*Peer)(nil),                         // 36: agent.v1.Peer
+	(*FetchRequest)(nil),                 // 37: agent.v1.FetchRequest
+	(*FetchResponse)(nil),                // 38: agent.v1.FetchResponse
+	(*StoreRequest)(nil),                 // 39: agent.v1.StoreRequest
+	(*StoreResponse)(nil),                // 40: agent.v1.StoreResponse
+	(*Parcel)(nil),                       // 41: agent.v1.Parcel
+	(*DepartRequest)(nil),                // 42: agent.v1.DepartRequest
+	(*DepartResponse)(nil),               // 43: agent.v1.DepartResponse
+	(*ReceiveRequest)(nil),               // 44: agent.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),              // 45: agent.v1.ReceiveResponse
+	(*ArriveRequest)(nil),                // 46: agent.v1.ArriveRequest
+	(*ArriveResponse)(nil),               // 47: agent.v1.ArriveResponse
+	(*ReturnRequest)(nil),                // 48: agent.v1.ReturnRequest
+	(*ReturnResponse)(nil),               // 49: agent.v1.ReturnResponse
+	(*ForgetRequest)(nil),                // 50: agent.v1.ForgetRequest
+	(*ForgetResponse)(nil),               // 51: agent.v1.ForgetResponse
+	(*RecoverSandboxRequest)(nil),        // 52: agent.v1.RecoverSandboxRequest
+	(*RecoverSandboxResponse)(nil),       // 53: agent.v1.RecoverSandboxResponse
+	(*EvacuateRequest)(nil),              // 54: agent.v1.EvacuateRequest
+	(*EvacuateResponse)(nil),             // 55: agent.v1.EvacuateResponse
+	(*Remaining)(nil),                    // 56: agent.v1.Remaining
+	(*GuardRequest)(nil),                 // 57: agent.v1.GuardRequest
+	(*GuardResponse)(nil),                // 58: agent.v1.GuardResponse
+	(*Checkpoint)(nil),                   // 59: agent.v1.Checkpoint
+	(*GuestSettings)(nil),                // 60: agent.v1.GuestSettings
+	(*Startup)(nil),                      // 61: agent.v1.Startup
+	(*PauseRequest)(nil),                 // 62: agent.v1.PauseRequest
+	(*PauseResponse)(nil),                // 63: agent.v1.PauseResponse
+	(*ResumeRequest)(nil),                // 64: agent.v1.ResumeRequest
+	(*ResizeRequest)(nil),                // 65: agent.v1.ResizeRequest
+	(*ResizeResponse)(nil),               // 66: agent.v1.ResizeResponse
+	(*ResumeResponse)(nil),               // 67: agent.v1.ResumeResponse
+	(*SnapshotRequest)(nil),              // 68: agent.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),             // 69: agent.v1.SnapshotResponse
+	(*RollbackRequest)(nil),              // 70: agent.v1.RollbackRequest
+	(*RollbackResponse)(nil),             // 71: agent.v1.RollbackResponse
+	(*RemoveCheckpointRequest)(nil),      // 72: agent.v1.RemoveCheckpointRequest
+	(*RemoveCheckpointResponse)(nil),     // 73: agent.v1.RemoveCheckpointResponse
+	(*CancelBuildRequest)(nil),           // 74: agent.v1.CancelBuildRequest
+	(*CancelBuildResponse)(nil),          // 75: agent.v1.CancelBuildResponse
+	(*PutFileRequest)(nil),               // 76: agent.v1.PutFileRequest
+	(*PutFileResponse)(nil),              // 77: agent.v1.PutFileResponse
+	(*PushRequest)(nil),                  // 78: agent.v1.PushRequest
+	(*PushResponse)(nil),                 // 79: agent.v1.PushResponse
+	(*ImageConfig)(nil),                  // 80: agent.v1.ImageConfig
+	(*DescribeImageRequest)(nil),         // 81: agent.v1.DescribeImageRequest
+	(*ResolveImageRequest)(nil),          // 82: agent.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),         // 83: agent.v1.ResolveImageResponse
+	(*ImageLayer)(nil),                   // 84: agent.v1.ImageLayer
+	(*EstimatePullRequest)(nil),          // 85: agent.v1.EstimatePullRequest
+	(*EstimatePullResponse)(nil),         // 86: agent.v1.EstimatePullResponse
+	(*DescribeImageResponse)(nil),        // 87: agent.v1.DescribeImageResponse
+	(*Resources)(nil),                    // 88: agent.v1.Resources
+	(*Sandbox)(nil),                      // 89: agent.v1.Sandbox
+	(*Loss)(nil),                         // 90: agent.v1.Loss
+	(*RecoveryPoint)(nil),                // 91: agent.v1.RecoveryPoint
+	(*EgressRules)(nil),                  // 92: agent.v1.EgressRules
+	(*Ports)(nil),                        // 93: agent.v1.Ports
+	(*CreateRequest)(nil),                // 94: agent.v1.CreateRequest
+	(*CreateResponse)(nil),               // 95: agent.v1.CreateResponse
+	(*GetRequest)(nil),                   // 96: agent.v1.GetRequest
+	(*GetResponse)(nil),                  // 97: agent.v1.GetResponse
+	(*CancelCreateRequest)(nil),          // 98: agent.v1.CancelCreateRequest
+	(*CancelCreateResponse)(nil),         // 99: agent.v1.CancelCreateResponse
+	(*KillRequest)(nil),                  // 100: agent.v1.KillRequest
+	(*KillResponse)(nil),                 // 101: agent.v1.KillResponse
+	(*SetTimeoutRequest)(nil),            // 102: agent.v1.SetTimeoutRequest
+	(*SetTimeoutResponse)(nil),           // 103: agent.v1.SetTimeoutResponse
+	(*SetMetadataRequest)(nil),           // 104: agent.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),          // 105: agent.v1.SetMetadataResponse
+	(*SetEgressRequest)(nil),             // 106: agent.v1.SetEgressRequest
+	(*SetEgressResponse)(nil),            // 107: agent.v1.SetEgressResponse
+	(*SetEgressCredentialsRequest)(nil),  // 108: agent.v1.SetEgressCredentialsRequest
+	(*SetEgressCredentialsResponse)(nil), // 109: agent.v1.SetEgressCredentialsResponse
+	(*EgressLogRequest)(nil),             // 110: agent.v1.EgressLogRequest
+	(*EgressEntry)(nil),                  // 111: agent.v1.EgressEntry
+	(*EgressLogResponse)(nil),            // 112: agent.v1.EgressLogResponse
+	(*MetricsRequest)(nil),               // 113: agent.v1.MetricsRequest
+	(*MetricSample)(nil),                 // 114: agent.v1.MetricSample
+	(*MetricsResponse)(nil),              // 115: agent.v1.MetricsResponse
+	(*LogsRequest)(nil),                  // 116: agent.v1.LogsRequest
+	(*LogEntry)(nil),                     // 117: agent.v1.LogEntry
+	(*LogsResponse)(nil),                 // 118: agent.v1.LogsResponse
+	(*BuildRequest)(nil),                 // 119: agent.v1.BuildRequest
+	(*BuildStep)(nil),                    // 120: agent.v1.BuildStep
+	(*BuildResponse)(nil),                // 121: agent.v1.BuildResponse
+	(*GetBuildRequest)(nil),              // 122: agent.v1.GetBuildRequest
+	(*GetBuildResponse)(nil),             // 123: agent.v1.GetBuildResponse
+	(*RemoveTemplateRequest)(nil),        // 124: agent.v1.RemoveTemplateRequest
+	(*RemoveTemplateResponse)(nil),       // 125: agent.v1.RemoveTemplateResponse
+	(*ListTemplateImagesRequest)(nil),    // 126: agent.v1.ListTemplateImagesRequest
+	(*ListTemplateImagesResponse)(nil),   // 127: agent.v1.ListTemplateImagesResponse
+	(*TemplateImage)(nil),                // 128: agent.v1.TemplateImage
+	(*ListUnusedImagesRequest)(nil),      // 129: agent.v1.ListUnusedImagesRequest
+	(*ListUnusedImagesResponse)(nil),     // 130: agent.v1.ListUnusedImagesResponse
+	(*EvictImageRequest)(nil),            // 131: agent.v1.EvictImageRequest
+	(*EvictImageResponse)(nil),           // 132: agent.v1.EvictImageResponse
+	(*StoreImageCopyRequest)(nil),        // 133: agent.v1.StoreImageCopyRequest
+	(*StoreImageCopyResponse)(nil),       // 134: agent.v1.StoreImageCopyResponse
+	(*ListImageCopiesRequest)(nil),       // 135: agent.v1.ListImageCopiesRequest
+	(*ListImageCopiesResponse)(nil),      // 136: agent.v1.ListImageCopiesResponse
+	(*RemoveImageCopyRequest)(nil),       // 137: agent.v1.RemoveImageCopyRequest
+	(*RemoveImageCopyResponse)(nil),      // 138: agent.v1.RemoveImageCopyResponse
+	(*Load)(nil),                         // 139: agent.v1.Load
+	(*HostProblem)(nil),                  // 140: agent.v1.HostProblem
+	nil,                                  // 141: agent.v1.Storage.ParametersEntry
+	nil,                                  // 142: agent.v1.FetchRequest.KeysEntry
+	nil,                                  // 143: agent.v1.StoreRequest.KeysEntry
+	nil,                                  // 144: agent.v1.ReceiveRequest.KeysEntry
+	nil,                                  // 145: agent.v1.GuestSettings.EnvEntry
+	nil,                                  // 146: agent.v1.ImageConfig.LabelsEntry
+	nil,                                  // 147: agent.v1.ResolveImageResponse.ManifestsEntry
+	nil,                                  // 148: agent.v1.DescribeImageResponse.EnvEntry
+	nil,                                  // 149: agent.v1.Sandbox.MetadataEntry
+	nil,                                  // 150: agent.v1.CreateRequest.MetadataEntry
+	nil,                                  // 151: agent.v1.CreateRequest.EnvEntry
+	nil,                                  // 152: agent.v1.CreateRequest.KeysEntry
+	nil,                                  // 153: agent.v1.SetMetadataRequest.MetadataEntry
+	nil,                                  // 154: agent.v1.LogEntry.FieldsEntry
+	nil,                                  // 155: agent.v1.BuildRequest.RunEnvEntry
+	nil,                                  // 156: agent.v1.BuildRequest.SecretsEntry
+	nil,                                  // 157: agent.v1.BuildRequest.ManifestsEntry
+	nil,                                  // 158: agent.v1.ListImageCopiesResponse.CopiesEntry
+	(*timestamppb.Timestamp)(nil),        // 159: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 160: google.protobuf.Duration
 }
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
-	157, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
-	158, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
+	159, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp
+	160, // 2: agent.v1.NodeConnection.latency:type_name -> google.protobuf.Duration
 	13,  // 3: agent.v1.SetNetworksRequest.members:type_name -> agent.v1.NetworkMember
 	14,  // 4: agent.v1.SetNetworksRequest.peers:type_name -> agent.v1.NetworkPeer
 	11,  // 5: agent.v1.SetNetworksRequest.names:type_name -> agent.v1.NetworkName
@@ -10675,262 +10781,265 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	8,   // 8: agent.v1.SetNetworksRequest.links:type_name -> agent.v1.NetworkLink
 	13,  // 9: agent.v1.SetNetworksRequest.asleep:type_name -> agent.v1.NetworkMember
 	16,  // 10: agent.v1.Volume.storage:type_name -> agent.v1.Storage
-	139, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
+	141, // 11: agent.v1.Storage.parameters:type_name -> agent.v1.Storage.ParametersEntry
 	15,  // 12: agent.v1.PutVolumeRequest.volume:type_name -> agent.v1.Volume
-	157, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
+	159, // 13: agent.v1.PutVolumeResponse.copied_at:type_name -> google.protobuf.Timestamp
 	15,  // 14: agent.v1.RemoveVolumeRequest.volume:type_name -> agent.v1.Volume
 	15,  // 15: agent.v1.ListVolumesResponse.volumes:type_name -> agent.v1.Volume
 	16,  // 16: agent.v1.ProbeStorageRequest.storage:type_name -> agent.v1.Storage
-	158, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
+	160, // 17: agent.v1.ProbeStorageResponse.flush:type_name -> google.protobuf.Duration
 	31,  // 18: agent.v1.MountVolumeRequest.mount:type_name -> agent.v1.VolumeMount
-	87,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	34,  // 20: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
-	86,  // 21: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
-	140, // 22: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
-	57,  // 23: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	87,  // 24: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
-	141, // 25: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
-	87,  // 26: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
-	57,  // 27: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
-	58,  // 28: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
-	158, // 29: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
-	158, // 30: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
-	158, // 31: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
-	39,  // 32: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
-	137, // 33: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
-	39,  // 34: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
-	34,  // 35: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
-	142, // 36: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
-	87,  // 37: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
-	87,  // 38: agent.v1.ReceiveRequest.latest:type_name -> agent.v1.Sandbox
-	87,  // 39: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 40: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
-	87,  // 41: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 42: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
-	87,  // 43: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 44: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
-	137, // 45: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
-	87,  // 46: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
-	158, // 47: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
-	54,  // 48: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
-	137, // 49: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
-	1,   // 50: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
-	86,  // 51: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
-	157, // 52: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
-	58,  // 53: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
-	143, // 54: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
-	59,  // 55: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
-	58,  // 56: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
-	1,   // 57: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
-	87,  // 58: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 59: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
-	158, // 60: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
-	86,  // 61: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
-	87,  // 62: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 63: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
-	87,  // 64: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 65: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
-	1,   // 66: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
-	57,  // 67: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	87,  // 68: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 69: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
-	58,  // 70: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
-	86,  // 71: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
-	78,  // 72: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
-	144, // 73: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
-	82,  // 74: agent.v1.ResolveImageResponse.layers:type_name -> agent.v1.ImageLayer
-	145, // 75: agent.v1.ResolveImageResponse.manifests:type_name -> agent.v1.ResolveImageResponse.ManifestsEntry
-	82,  // 76: agent.v1.EstimatePullRequest.layers:type_name -> agent.v1.ImageLayer
-	78,  // 77: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
-	146, // 78: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
-	86,  // 79: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
-	2,   // 80: agent.v1.Sandbox.state:type_name -> agent.v1.State
-	86,  // 81: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
-	147, // 82: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
-	157, // 83: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
-	157, // 84: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
-	157, // 85: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
-	1,   // 86: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	157, // 87: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
-	1,   // 88: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
-	158, // 89: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
-	158, // 90: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
-	91,  // 91: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
-	31,  // 92: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
-	90,  // 93: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
-	89,  // 94: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
-	157, // 95: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
-	157, // 96: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
-	88,  // 97: agent.v1.Sandbox.loss:type_name -> agent.v1.Loss
-	157, // 98: agent.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	157, // 99: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
-	1,   // 100: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
-	86,  // 101: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
-	148, // 102: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
-	149, // 103: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
-	158, // 104: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
-	58,  // 105: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
-	1,   // 106: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
-	34,  // 107: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
-	91,  // 108: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
-	150, // 109: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
-	31,  // 110: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
-	90,  // 111: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	87,  // 112: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 113: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	87,  // 114: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	137, // 115: agent.v1.KillResponse.load:type_name -> agent.v1.Load
-	158, // 116: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	87,  // 117: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	151, // 118: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	87,  // 119: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	90,  // 120: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	87,  // 121: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	157, // 122: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	157, // 123: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	109, // 124: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	157, // 125: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	157, // 126: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	157, // 127: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	112, // 128: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	157, // 129: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	157, // 130: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	152, // 131: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	115, // 132: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 133: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	118, // 134: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	86,  // 135: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	78,  // 136: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	153, // 137: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	58,  // 138: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	90,  // 139: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	154, // 140: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	155, // 141: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
-	158, // 142: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 143: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	115, // 144: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	58,  // 145: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	57,  // 146: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	86,  // 147: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	78,  // 148: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	82,  // 149: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
-	158, // 150: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
-	126, // 151: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	34,  // 152: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	156, // 153: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	86,  // 154: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	86,  // 155: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	138, // 156: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 157: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	92,  // 158: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	96,  // 159: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
-	94,  // 160: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	98,  // 161: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	100, // 162: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	102, // 163: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	104, // 164: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	108, // 165: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	106, // 166: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	111, // 167: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	114, // 168: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	117, // 169: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	120, // 170: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	72,  // 171: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	74,  // 172: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	76,  // 173: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	122, // 174: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	124, // 175: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	127, // 176: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	129, // 177: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	131, // 178: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	133, // 179: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	135, // 180: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	79,  // 181: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	80,  // 182: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
-	83,  // 183: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
-	60,  // 184: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	62,  // 185: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	66,  // 186: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	68,  // 187: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	63,  // 188: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	70,  // 189: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	35,  // 190: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	37,  // 191: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	40,  // 192: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	42,  // 193: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	44,  // 194: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	46,  // 195: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	48,  // 196: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	55,  // 197: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	50,  // 198: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	52,  // 199: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 200: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 201: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 202: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 203: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 204: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 205: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	32,  // 206: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
-	29,  // 207: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 208: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 209: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	93,  // 210: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	97,  // 211: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
-	95,  // 212: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	99,  // 213: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	101, // 214: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	103, // 215: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	105, // 216: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	110, // 217: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	107, // 218: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	113, // 219: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	116, // 220: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	119, // 221: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	121, // 222: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	73,  // 223: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	75,  // 224: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	77,  // 225: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	123, // 226: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	125, // 227: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	128, // 228: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	130, // 229: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	132, // 230: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	134, // 231: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	136, // 232: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	85,  // 233: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	81,  // 234: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
-	84,  // 235: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
-	61,  // 236: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	65,  // 237: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	67,  // 238: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	69,  // 239: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	64,  // 240: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	71,  // 241: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	36,  // 242: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	38,  // 243: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	41,  // 244: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	43,  // 245: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	45,  // 246: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	47,  // 247: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	49,  // 248: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	56,  // 249: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	51,  // 250: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	53,  // 251: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 252: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 253: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 254: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 255: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 256: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 257: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	33,  // 258: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
-	30,  // 259: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 260: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 261: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	210, // [210:262] is the sub-list for method output_type
-	158, // [158:210] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	89,  // 19: agent.v1.MountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	89,  // 20: agent.v1.UnmountVolumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	36,  // 21: agent.v1.FetchRequest.peers:type_name -> agent.v1.Peer
+	88,  // 22: agent.v1.FetchRequest.warm:type_name -> agent.v1.Resources
+	142, // 23: agent.v1.FetchRequest.keys:type_name -> agent.v1.FetchRequest.KeysEntry
+	59,  // 24: agent.v1.FetchResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	89,  // 25: agent.v1.FetchResponse.sandbox:type_name -> agent.v1.Sandbox
+	143, // 26: agent.v1.StoreRequest.keys:type_name -> agent.v1.StoreRequest.KeysEntry
+	89,  // 27: agent.v1.Parcel.sandbox:type_name -> agent.v1.Sandbox
+	59,  // 28: agent.v1.Parcel.checkpoint:type_name -> agent.v1.Checkpoint
+	60,  // 29: agent.v1.Parcel.guest:type_name -> agent.v1.GuestSettings
+	160, // 30: agent.v1.Parcel.left:type_name -> google.protobuf.Duration
+	160, // 31: agent.v1.DepartRequest.grace:type_name -> google.protobuf.Duration
+	160, // 32: agent.v1.DepartRequest.deadline:type_name -> google.protobuf.Duration
+	41,  // 33: agent.v1.DepartResponse.parcel:type_name -> agent.v1.Parcel
+	139, // 34: agent.v1.DepartResponse.load:type_name -> agent.v1.Load
+	41,  // 35: agent.v1.ReceiveRequest.parcel:type_name -> agent.v1.Parcel
+	36,  // 36: agent.v1.ReceiveRequest.peers:type_name -> agent.v1.Peer
+	144, // 37: agent.v1.ReceiveRequest.keys:type_name -> agent.v1.ReceiveRequest.KeysEntry
+	89,  // 38: agent.v1.ReceiveRequest.lost:type_name -> agent.v1.Sandbox
+	89,  // 39: agent.v1.ReceiveRequest.latest:type_name -> agent.v1.Sandbox
+	89,  // 40: agent.v1.ReceiveResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 41: agent.v1.ReceiveResponse.load:type_name -> agent.v1.Load
+	89,  // 42: agent.v1.ArriveResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 43: agent.v1.ArriveResponse.load:type_name -> agent.v1.Load
+	89,  // 44: agent.v1.ReturnResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 45: agent.v1.ReturnResponse.load:type_name -> agent.v1.Load
+	139, // 46: agent.v1.ForgetResponse.load:type_name -> agent.v1.Load
+	89,  // 47: agent.v1.RecoverSandboxResponse.sandbox:type_name -> agent.v1.Sandbox
+	160, // 48: agent.v1.EvacuateRequest.deadline:type_name -> google.protobuf.Duration
+	56,  // 49: agent.v1.EvacuateResponse.remaining:type_name -> agent.v1.Remaining
+	139, // 50: agent.v1.EvacuateResponse.load:type_name -> agent.v1.Load
+	1,   // 51: agent.v1.Checkpoint.kind:type_name -> agent.v1.CheckpointKind
+	88,  // 52: agent.v1.Checkpoint.resources:type_name -> agent.v1.Resources
+	159, // 53: agent.v1.Checkpoint.created_at:type_name -> google.protobuf.Timestamp
+	60,  // 54: agent.v1.Checkpoint.guest:type_name -> agent.v1.GuestSettings
+	145, // 55: agent.v1.GuestSettings.env:type_name -> agent.v1.GuestSettings.EnvEntry
+	61,  // 56: agent.v1.GuestSettings.startup:type_name -> agent.v1.Startup
+	60,  // 57: agent.v1.Startup.guest:type_name -> agent.v1.GuestSettings
+	1,   // 58: agent.v1.PauseRequest.kind:type_name -> agent.v1.CheckpointKind
+	89,  // 59: agent.v1.PauseResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 60: agent.v1.PauseResponse.load:type_name -> agent.v1.Load
+	160, // 61: agent.v1.ResumeRequest.timeout:type_name -> google.protobuf.Duration
+	88,  // 62: agent.v1.ResizeRequest.resources:type_name -> agent.v1.Resources
+	89,  // 63: agent.v1.ResizeResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 64: agent.v1.ResizeResponse.load:type_name -> agent.v1.Load
+	89,  // 65: agent.v1.ResumeResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 66: agent.v1.ResumeResponse.load:type_name -> agent.v1.Load
+	1,   // 67: agent.v1.SnapshotRequest.kind:type_name -> agent.v1.CheckpointKind
+	59,  // 68: agent.v1.SnapshotResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	89,  // 69: agent.v1.RollbackResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 70: agent.v1.RollbackResponse.load:type_name -> agent.v1.Load
+	60,  // 71: agent.v1.PushRequest.guest:type_name -> agent.v1.GuestSettings
+	88,  // 72: agent.v1.PushRequest.resources:type_name -> agent.v1.Resources
+	80,  // 73: agent.v1.PushRequest.config:type_name -> agent.v1.ImageConfig
+	146, // 74: agent.v1.ImageConfig.labels:type_name -> agent.v1.ImageConfig.LabelsEntry
+	84,  // 75: agent.v1.ResolveImageResponse.layers:type_name -> agent.v1.ImageLayer
+	147, // 76: agent.v1.ResolveImageResponse.manifests:type_name -> agent.v1.ResolveImageResponse.ManifestsEntry
+	84,  // 77: agent.v1.EstimatePullRequest.layers:type_name -> agent.v1.ImageLayer
+	80,  // 78: agent.v1.DescribeImageResponse.config:type_name -> agent.v1.ImageConfig
+	148, // 79: agent.v1.DescribeImageResponse.env:type_name -> agent.v1.DescribeImageResponse.EnvEntry
+	88,  // 80: agent.v1.DescribeImageResponse.resources:type_name -> agent.v1.Resources
+	2,   // 81: agent.v1.Sandbox.state:type_name -> agent.v1.State
+	88,  // 82: agent.v1.Sandbox.resources:type_name -> agent.v1.Resources
+	149, // 83: agent.v1.Sandbox.metadata:type_name -> agent.v1.Sandbox.MetadataEntry
+	159, // 84: agent.v1.Sandbox.started_at:type_name -> google.protobuf.Timestamp
+	159, // 85: agent.v1.Sandbox.end_at:type_name -> google.protobuf.Timestamp
+	159, // 86: agent.v1.Sandbox.ended_at:type_name -> google.protobuf.Timestamp
+	1,   // 87: agent.v1.Sandbox.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	159, // 88: agent.v1.Sandbox.paused_at:type_name -> google.protobuf.Timestamp
+	1,   // 89: agent.v1.Sandbox.paused_kind:type_name -> agent.v1.CheckpointKind
+	160, // 90: agent.v1.Sandbox.timeout:type_name -> google.protobuf.Duration
+	160, // 91: agent.v1.Sandbox.first_timeout:type_name -> google.protobuf.Duration
+	93,  // 92: agent.v1.Sandbox.ports:type_name -> agent.v1.Ports
+	31,  // 93: agent.v1.Sandbox.volumes:type_name -> agent.v1.VolumeMount
+	92,  // 94: agent.v1.Sandbox.egress:type_name -> agent.v1.EgressRules
+	91,  // 95: agent.v1.Sandbox.recovery_point:type_name -> agent.v1.RecoveryPoint
+	159, // 96: agent.v1.Sandbox.recovered_at:type_name -> google.protobuf.Timestamp
+	159, // 97: agent.v1.Sandbox.recovered_from:type_name -> google.protobuf.Timestamp
+	90,  // 98: agent.v1.Sandbox.loss:type_name -> agent.v1.Loss
+	159, // 99: agent.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	159, // 100: agent.v1.RecoveryPoint.at:type_name -> google.protobuf.Timestamp
+	1,   // 101: agent.v1.RecoveryPoint.kind:type_name -> agent.v1.CheckpointKind
+	88,  // 102: agent.v1.CreateRequest.resources:type_name -> agent.v1.Resources
+	150, // 103: agent.v1.CreateRequest.metadata:type_name -> agent.v1.CreateRequest.MetadataEntry
+	151, // 104: agent.v1.CreateRequest.env:type_name -> agent.v1.CreateRequest.EnvEntry
+	160, // 105: agent.v1.CreateRequest.timeout:type_name -> google.protobuf.Duration
+	60,  // 106: agent.v1.CreateRequest.guest:type_name -> agent.v1.GuestSettings
+	1,   // 107: agent.v1.CreateRequest.auto_pause_kind:type_name -> agent.v1.CheckpointKind
+	36,  // 108: agent.v1.CreateRequest.peers:type_name -> agent.v1.Peer
+	93,  // 109: agent.v1.CreateRequest.ports:type_name -> agent.v1.Ports
+	152, // 110: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
+	31,  // 111: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
+	92,  // 112: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
+	89,  // 113: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 114: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	89,  // 115: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 116: agent.v1.KillResponse.load:type_name -> agent.v1.Load
+	160, // 117: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	89,  // 118: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	153, // 119: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	89,  // 120: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	92,  // 121: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	89,  // 122: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	159, // 123: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	159, // 124: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	111, // 125: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	159, // 126: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	159, // 127: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	159, // 128: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	114, // 129: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	159, // 130: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	159, // 131: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	154, // 132: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	117, // 133: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	60,  // 134: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	120, // 135: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	88,  // 136: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	80,  // 137: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	155, // 138: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	60,  // 139: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	92,  // 140: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	156, // 141: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	157, // 142: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
+	160, // 143: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 144: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	117, // 145: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	60,  // 146: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	59,  // 147: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	88,  // 148: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	80,  // 149: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	84,  // 150: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
+	160, // 151: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
+	128, // 152: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	36,  // 153: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	158, // 154: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	88,  // 155: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	88,  // 156: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	140, // 157: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 158: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	94,  // 159: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	98,  // 160: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
+	96,  // 161: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	100, // 162: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	102, // 163: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	104, // 164: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	106, // 165: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	110, // 166: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	108, // 167: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	113, // 168: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	116, // 169: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	119, // 170: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	122, // 171: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	74,  // 172: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	76,  // 173: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	78,  // 174: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	124, // 175: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	126, // 176: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	129, // 177: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	131, // 178: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	133, // 179: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	135, // 180: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	137, // 181: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	81,  // 182: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	82,  // 183: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	85,  // 184: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
+	62,  // 185: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	64,  // 186: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	68,  // 187: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	70,  // 188: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	65,  // 189: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	72,  // 190: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	37,  // 191: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	39,  // 192: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	42,  // 193: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	44,  // 194: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	46,  // 195: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	48,  // 196: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	50,  // 197: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	57,  // 198: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	52,  // 199: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	54,  // 200: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 201: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 202: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 203: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 204: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 205: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 206: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	32,  // 207: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
+	34,  // 208: agent.v1.AgentService.UnmountVolume:input_type -> agent.v1.UnmountVolumeRequest
+	29,  // 209: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 210: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 211: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	95,  // 212: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	99,  // 213: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
+	97,  // 214: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	101, // 215: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	103, // 216: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	105, // 217: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	107, // 218: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	112, // 219: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	109, // 220: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	115, // 221: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	118, // 222: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	121, // 223: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	123, // 224: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	75,  // 225: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	77,  // 226: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	79,  // 227: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	125, // 228: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	127, // 229: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	130, // 230: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	132, // 231: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	134, // 232: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	136, // 233: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	138, // 234: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	87,  // 235: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	83,  // 236: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	86,  // 237: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
+	63,  // 238: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	67,  // 239: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	69,  // 240: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	71,  // 241: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	66,  // 242: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	73,  // 243: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	38,  // 244: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	40,  // 245: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	43,  // 246: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	45,  // 247: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	47,  // 248: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	49,  // 249: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	51,  // 250: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	58,  // 251: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	53,  // 252: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	55,  // 253: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 254: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 255: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 256: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 257: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 258: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 259: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	33,  // 260: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
+	35,  // 261: agent.v1.AgentService.UnmountVolume:output_type -> agent.v1.UnmountVolumeResponse
+	30,  // 262: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 263: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 264: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	212, // [212:265] is the sub-list for method output_type
+	159, // [159:212] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }
@@ -10938,15 +11047,15 @@ func file_agent_v1_agent_proto_init() {
 	if File_agent_v1_agent_proto != nil {
 		return
 	}
-	file_agent_v1_agent_proto_msgTypes[58].OneofWrappers = []any{}
-	file_agent_v1_agent_proto_msgTypes[117].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[60].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[119].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_agent_v1_agent_proto_rawDesc), len(file_agent_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   153,
+			NumMessages:   155,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

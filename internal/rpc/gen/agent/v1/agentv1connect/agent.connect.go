@@ -153,6 +153,9 @@ const (
 	// AgentServiceMountVolumeProcedure is the fully-qualified name of the AgentService's MountVolume
 	// RPC.
 	AgentServiceMountVolumeProcedure = "/agent.v1.AgentService/MountVolume"
+	// AgentServiceUnmountVolumeProcedure is the fully-qualified name of the AgentService's
+	// UnmountVolume RPC.
+	AgentServiceUnmountVolumeProcedure = "/agent.v1.AgentService/UnmountVolume"
 	// AgentServiceProbeStorageProcedure is the fully-qualified name of the AgentService's ProbeStorage
 	// RPC.
 	AgentServiceProbeStorageProcedure = "/agent.v1.AgentService/ProbeStorage"
@@ -271,6 +274,8 @@ type AgentServiceClient interface {
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
 	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
 	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
+	// UnmountVolume removes a mount from a running sandbox. It is idempotent. Nodes before 0.5 return UNIMPLEMENTED.
+	UnmountVolume(context.Context, *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -584,6 +589,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("MountVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		unmountVolume: connect.NewClient[v1.UnmountVolumeRequest, v1.UnmountVolumeResponse](
+			httpClient,
+			baseURL+AgentServiceUnmountVolumeProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("UnmountVolume")),
+			connect.WithClientOptions(opts...),
+		),
 		probeStorage: connect.NewClient[v1.ProbeStorageRequest, v1.ProbeStorageResponse](
 			httpClient,
 			baseURL+AgentServiceProbeStorageProcedure,
@@ -656,6 +667,7 @@ type agentServiceClient struct {
 	listVolumes          *connect.Client[v1.ListVolumesRequest, v1.ListVolumesResponse]
 	measureVolume        *connect.Client[v1.MeasureVolumeRequest, v1.MeasureVolumeResponse]
 	mountVolume          *connect.Client[v1.MountVolumeRequest, v1.MountVolumeResponse]
+	unmountVolume        *connect.Client[v1.UnmountVolumeRequest, v1.UnmountVolumeResponse]
 	probeStorage         *connect.Client[v1.ProbeStorageRequest, v1.ProbeStorageResponse]
 	setNetworks          *connect.Client[v1.SetNetworksRequest, v1.SetNetworksResponse]
 	listConnections      *connect.Client[v1.ListConnectionsRequest, v1.ListConnectionsResponse]
@@ -1102,6 +1114,15 @@ func (c *agentServiceClient) MountVolume(ctx context.Context, req *v1.MountVolum
 	return nil, err
 }
 
+// UnmountVolume calls agent.v1.AgentService.UnmountVolume.
+func (c *agentServiceClient) UnmountVolume(ctx context.Context, req *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error) {
+	response, err := c.unmountVolume.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ProbeStorage calls agent.v1.AgentService.ProbeStorage.
 func (c *agentServiceClient) ProbeStorage(ctx context.Context, req *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {
 	response, err := c.probeStorage.CallUnary(ctx, connect.NewRequest(req))
@@ -1236,6 +1257,8 @@ type AgentServiceHandler interface {
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
 	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
 	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
+	// UnmountVolume removes a mount from a running sandbox. It is idempotent. Nodes before 0.5 return UNIMPLEMENTED.
+	UnmountVolume(context.Context, *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
 	// SetNetworks replaces the node's complete configuration of the networks between sandboxes.
@@ -1545,6 +1568,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("MountVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceUnmountVolumeHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceUnmountVolumeProcedure,
+		svc.UnmountVolume,
+		connect.WithSchema(agentServiceMethods.ByName("UnmountVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServiceProbeStorageHandler := connect.NewUnaryHandlerSimple(
 		AgentServiceProbeStorageProcedure,
 		svc.ProbeStorage,
@@ -1663,6 +1692,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceMeasureVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceMountVolumeProcedure:
 			agentServiceMountVolumeHandler.ServeHTTP(w, r)
+		case AgentServiceUnmountVolumeProcedure:
+			agentServiceUnmountVolumeHandler.ServeHTTP(w, r)
 		case AgentServiceProbeStorageProcedure:
 			agentServiceProbeStorageHandler.ServeHTTP(w, r)
 		case AgentServiceSetNetworksProcedure:
@@ -1872,6 +1903,10 @@ func (UnimplementedAgentServiceHandler) MeasureVolume(context.Context, *v1.Measu
 
 func (UnimplementedAgentServiceHandler) MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.MountVolume is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) UnmountVolume(context.Context, *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("agent.v1.AgentService.UnmountVolume is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error) {
