@@ -29,9 +29,8 @@ func (p *copyPlan) evictions() {
 		if j.copies == nil {
 			j = p.evictJob()
 		}
-		if j.Node = n.id; !p.add(j) {
-			return
-		}
+		j.Node = n.id
+		p.add(j)
 	}
 }
 

@@ -28,8 +28,8 @@ func (v *copyView) recordOf(id types.SandboxID) types.Replica {
 // pointRecords plans the upkeep and the promotion of point records.
 func (p *copyPlan) pointRecords() {
 	for id, r := range p.points {
-		if kind := p.pointJob(id, &r); kind != "" && !p.add(Job{kind: kind, replica: r.Replica}) {
-			return
+		if kind := p.pointJob(id, &r); kind != "" {
+			p.add(Job{kind: kind, replica: r.Replica})
 		}
 	}
 }

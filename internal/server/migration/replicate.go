@@ -9,7 +9,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
-// planCopies returns a limited number of replication jobs, most urgent first. It is pure.
+// planCopies returns the jobs for the free slots, most urgent first. most is negative while spare slots are in use. It is pure.
 func planCopies(v *copyView, most int) []Job {
 	p := newCopyPlan(v, most)
 	p.recoveries()
@@ -19,13 +19,15 @@ func planCopies(v *copyView, most int) []Job {
 	p.evictions()
 	p.prefetches()
 	p.deletions()
-	return p.jobs
+	return p.share()
 }
 
 type copyPlan struct {
 	*copyView
 	limit int
-	jobs  []Job
+	// jobs compete for the slots. queued counts them by lane.
+	jobs   []Job
+	queued map[lane]int
 	// current are the checkpoints that are needed.
 	current                map[string]struct{}
 	nodeSeeds, bucketSeeds seeds
@@ -34,18 +36,18 @@ type copyPlan struct {
 }
 
 func newCopyPlan(v *copyView, limit int) *copyPlan {
-	p := &copyPlan{copyView: v, limit: limit, current: v.needed()}
+	p := &copyPlan{copyView: v, limit: limit, queued: map[lane]int{}, current: v.needed()}
 	p.nodeSeeds, p.bucketSeeds = v.findSeeds(p.current)
 	p.permanent = slices.ContainsFunc(v.nodes, func(n nodeView) bool { return n.ready && n.schedulable && !n.ephemeral() })
 	return p
 }
 
-// add appends a job unless the plan is full, and reports whether more fit.
-func (p *copyPlan) add(j Job) bool {
-	if len(p.jobs) < p.limit && !p.skip(j.key()) {
+// add appends a job unless its lane has enough.
+func (p *copyPlan) add(j Job) {
+	if j.lane = p.laneOf(&j); p.queued[j.lane] < max(1, p.limit) && !p.skip(j.key()) {
 		p.jobs = append(p.jobs, j)
+		p.queued[j.lane]++
 	}
-	return len(p.jobs) < p.limit
 }
 
 func (p *copyPlan) node(id types.NodeID) *nodeView {

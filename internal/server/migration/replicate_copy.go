@@ -11,42 +11,43 @@ import (
 // smallest first.
 func (p *copyPlan) replications() {
 	for _, box := range p.pausedOnLeavingNodes() {
-		if !box.RecoveryPoint.Exists() && !p.replicate(box, p.records[box.ID]) {
-			return
+		if !box.RecoveryPoint.Exists() {
+			p.replicate(box, p.records[box.ID])
 		}
 	}
 	for i := range p.paused {
 		box := &p.paused[i]
-		if home := p.node(box.NodeID); home != nil && !home.leaving && !p.replicate(box, p.records[box.ID]) {
-			return
+		if home := p.node(box.NodeID); home != nil && !home.leaving {
+			p.replicate(box, p.records[box.ID])
 		}
 	}
 	for i := range p.pointed {
 		box := p.pointed[i].AtRecoveryPoint()
-		if p.pointed[i].State != types.StateMigrating && !p.replicate(&box, p.points[box.ID].Replica) {
-			return
+		if p.pointed[i].State != types.StateMigrating {
+			p.replicate(&box, p.points[box.ID].Replica)
 		}
 	}
 }
 
-// replicate plans the next copies of a paused sandbox's checkpoint, given its record. It reports whether more jobs fit.
-func (p *copyPlan) replicate(box *types.Sandbox, r types.Replica) bool {
+// replicate plans the next copies of a paused sandbox's checkpoint, given its record.
+func (p *copyPlan) replicate(box *types.Sandbox, r types.Replica) {
 	home := p.node(box.NodeID)
-	if box.Checkpoint == "" || home == nil || !home.ready || !p.isPortable(box) {
-		return true
+	if box.Checkpoint == "" || home == nil || !home.ready || p.isFull(box) || !p.isPortable(box) {
+		return
 	}
 	if p.records[box.ID].Returning {
-		return true // the index names the old node until the recovery has finished
+		return // the index names the old node until the recovery has finished
 	}
 	if point := box.RecoveryPoint.Exists(); point && r.Checkpoint != box.Checkpoint || !point && r.Generation != box.Generation {
 		r = types.Replica{}
 	}
 	_, writing := p.writing[bucketLock(box.Checkpoint)] // if a deletion is in flight, upload again after it
-	if p.limits.Bucket && !r.Bucket && !writing && !p.add(Job{kind: jobReplicate, box: *box, replica: r}) {
-		return false
+	if p.limits.Bucket && !r.Bucket && !writing {
+		p.add(Job{kind: jobReplicate, box: *box, replica: r})
 	}
-	to := p.nextHolder(box, home, r)
-	return to == nil || p.add(Job{kind: jobReplicate, Node: to.id, box: *box, replica: r})
+	if to := p.nextHolder(box, home, r); to != nil {
+		p.add(Job{kind: jobReplicate, Node: to.id, box: *box, replica: r})
+	}
 }
 
 // isPortable reports whether another node could run a sandbox. A replica is useless without the volumes.

@@ -15,15 +15,15 @@ func (p *copyPlan) deletions() {
 		if _, writing := p.writing[bucketLock(id)]; used || writing || p.restoring || p.isBucketSeed(id) {
 			continue
 		}
-		if to := p.best(func(*nodeView) bool { return true }); to != nil && !p.add(Job{kind: jobDeleteStored, Node: to.id, checkpoint: id}) {
-			return
+		if to := p.best(func(*nodeView) bool { return true }); to != nil {
+			p.add(Job{kind: jobDeleteStored, Node: to.id, checkpoint: id})
 		}
 	}
 	for i := range p.nodes {
 		n := &p.nodes[i]
 		for id, since := range n.replicas {
-			if p.isObsolete(n, id, since) && !p.add(Job{kind: jobDeleteReplica, Node: n.id, checkpoint: id}) {
-				return
+			if p.isObsolete(n, id, since) {
+				p.add(Job{kind: jobDeleteReplica, Node: n.id, checkpoint: id})
 			}
 		}
 	}

@@ -38,6 +38,7 @@ const (
 // Job is one replication task. It contains every decision, so executing it makes none.
 type Job struct {
 	kind    jobKind
+	lane    lane
 	Node    types.NodeID
 	box     types.Sandbox
 	replica types.Replica
@@ -45,6 +46,7 @@ type Job struct {
 	Template types.TemplateID
 	Build    types.Build
 	warm     bool
+	project  string
 	// checkpoint is set for jobDeleteReplica and jobDeleteStored.
 	checkpoint string
 	// copies is set for jobEvict. It has the number of nodes that should have each image, or -1 for all.

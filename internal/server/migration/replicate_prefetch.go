@@ -22,8 +22,8 @@ func (p *copyPlan) prefetches() {
 	for i := range p.templates {
 		t := &p.templates[i]
 		for _, b := range t.Builds {
-			if b.State == types.BuildReady && tagged(t, b.ID) && !p.prefetch(t, b) {
-				return
+			if b.State == types.BuildReady && tagged(t, b.ID) {
+				p.prefetch(t, b)
 			}
 		}
 	}
@@ -64,14 +64,14 @@ func (p *copyPlan) sources(b types.Build) (count int, from *types.Compatibility)
 	return count, from
 }
 
-func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
+func (p *copyPlan) prefetch(t *types.Template, b types.Build) {
 	key := b.ImageDigest
 	if b.Checkpoint != "" {
 		key = b.ID
 	}
 	count, from := p.sources(b)
 	if count == 0 && !p.bucket.Complete[key] || key == "" {
-		return true // there is no source to copy from
+		return // there is no source to copy from
 	}
 	want, unsafe := p.wanted(t), !p.isBuildSafe(b)
 	if p.yields(t, &b) && p.yielded(b.ImageDigest) {
@@ -87,11 +87,8 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) bool {
 			continue
 		}
 		count, unsafe = count+1, unsafe && !p.lasts(n)
-		if !p.add(Job{kind: jobPrefetch, Node: n.id, Template: t.ID, Build: b, warm: warm}) {
-			return false
-		}
+		p.add(Job{kind: jobPrefetch, Node: n.id, Template: t.ID, Build: b, warm: warm, project: t.Project.String()})
 	}
-	return true
 }
 
 // canTake reports whether the node lacks a build with the requirements from, and could use it.

@@ -27,9 +27,6 @@ func (p *copyPlan) recoveries() {
 		case !r.Returning && home.ready:
 			p.atReadyHome(r, paused[r.ID], home)
 		}
-		if len(p.jobs) >= p.limit {
-			return
-		}
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// replicateEvery is the planning interval. maxCopies limits the concurrent jobs.
+	// replicateEvery is the planning interval. maxCopies limits the concurrent jobs, except for spareSlots.
 	replicateEvery = time.Second
 	maxCopies      = 4
 	// After a job has finished, the next plan waits planRest times the duration of the last one, and at least minPlanGap.
@@ -40,6 +40,9 @@ type Replication struct {
 	// active and failed are jobs by key. failed has the time at which each job may run again.
 	active map[string]struct{}
 	failed map[string]time.Time
+	// lanes is that of copyView. turns counts its changes.
+	lanes map[lane]laneUse
+	turns int
 	// replicas are the checkpoints that nodes store for other nodes. joined is when each node first registered with this process.
 	replicas map[types.NodeID]map[string]time.Time
 	joined   map[types.NodeID]time.Time
@@ -58,7 +61,7 @@ type Replication struct {
 
 func newCopies() *Replication {
 	return &Replication{
-		active: make(map[string]struct{}), failed: make(map[string]time.Time),
+		active: make(map[string]struct{}), failed: make(map[string]time.Time), lanes: make(map[lane]laneUse),
 		writing: make(map[string]struct{}), copying: make(map[types.SandboxID]types.NodeID),
 		replicas: make(map[types.NodeID]map[string]time.Time), joined: make(map[types.NodeID]time.Time), finished: make(chan struct{}, 1),
 	}
@@ -127,6 +130,7 @@ func (p *Replication) begin(j *Job) bool {
 		return false
 	}
 	p.active[key] = struct{}{}
+	p.occupy(j.lane, 1)
 	if at != "" {
 		p.writing[at] = struct{}{}
 	} else if j.kind == jobReplicate {
@@ -140,6 +144,7 @@ func (p *Replication) end(j *Job, err error, now time.Time) {
 	defer p.mu.Unlock()
 	key := j.key()
 	delete(p.active, key)
+	p.occupy(j.lane, -1)
 	delete(p.writing, j.inBucket())
 	if p.copying[j.box.ID] == j.Node {
 		delete(p.copying, j.box.ID)
@@ -181,7 +186,7 @@ func (mg *Migrator) runReplicas(ctx context.Context) {
 			retry.Wait(ctx, rest)
 		}
 		most := mg.Replication.freeSlots()
-		if most <= 0 {
+		if most <= -spareSlots {
 			continue
 		}
 		startedAt := time.Now()
@@ -230,6 +235,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 		}
 	}
 	v.stored, v.writing, v.copying = mg.cluster.Records.StoredFor(mg.cluster.Started, now), maps.Clone(p.writing), maps.Clone(p.copying)
+	v.lanes = maps.Clone(p.lanes)
 	v.yielded = func(digest string) bool { _, ok := p.yielded.Load(digest); return ok }
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {

@@ -74,6 +74,8 @@ type copyView struct {
 	alive func(types.SandboxID) bool
 	// outliveNode reports whether a sandbox's volumes survive the loss of its node.
 	outliveNode func(*types.Sandbox) bool
+	// lanes has the recent use of the slots.
+	lanes map[lane]laneUse
 	// copying has the target of each replication to a node that is in flight.
 	copying map[types.SandboxID]types.NodeID
 	// stored are the checkpoints that may be in the bucket. writing has the bucketLock of each upload or deletion in flight.
