@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -227,15 +228,14 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 			return nil
 		}
 	}
-	doublings := min(max(0, tries-maxAutoPauses), 16)
-	return sv.postponePause(ctx, in, min(minAutoPauseRetry<<doublings, maxAutoPauseRetry), err)
+	return sv.postponePause(ctx, in, tries-maxAutoPauses, err)
 }
 
 // postponePause extends the timeout of a sandbox that cannot be saved, and reports why.
 //
 // Preconditions: the caller holds in.op.
-func (sv *saver) postponePause(ctx context.Context, in *instance, delay time.Duration, cause error) error {
-	r := in.record()
+func (sv *saver) postponePause(ctx context.Context, in *instance, failures int, cause error) error {
+	r, delay := in.record(), retry.Backoff{Min: minAutoPauseRetry, Max: maxAutoPauseRetry}.After(failures)
 	in.setExpireNow(false)
 	r.EndAt = now().Add(delay)
 	message := fmt.Sprintf("the automatic pause failed, and is retried in %s: %.*s", delay, maxReasonBytes, cause.Error())

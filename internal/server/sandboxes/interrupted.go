@@ -102,7 +102,7 @@ func (s *interruptedSet) finish(a *resumeAttempts, now time.Time) int {
 	if s.active[a.node]--; s.active[a.node] == 0 {
 		delete(s.active, a.node)
 	}
-	a.inFlight, a.retryAt = false, now.Add(min(minResumeRetry<<min(a.failures, 16), maxResumeRetry))
+	a.inFlight, a.retryAt = false, now.Add(retry.Backoff{Min: minResumeRetry, Max: maxResumeRetry}.After(a.failures))
 	a.failures++
 	s.notify()
 	return a.failures
