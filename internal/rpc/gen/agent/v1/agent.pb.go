@@ -2318,7 +2318,9 @@ type FetchRequest struct {
 	// As in StoreRequest.
 	Keys map[string][]byte `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
-	Sealed        bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	Sealed bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// The name of the project that is charged for the disk space. Servers before 0.5 send none.
+	Project       string `protobuf:"bytes,20,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2414,6 +2416,13 @@ func (x *FetchRequest) GetSealed() bool {
 		return x.Sealed
 	}
 	return false
+}
+
+func (x *FetchRequest) GetProject() string {
+	if x != nil {
+		return x.Project
+	}
+	return ""
 }
 
 type FetchResponse struct {
@@ -4809,7 +4818,9 @@ type PutFileRequest struct {
 	Offset int64  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Data   []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
 	// This is the last part.
-	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The name of the project that is charged for the disk space. Servers before 0.5 send none.
+	Project       string `protobuf:"bytes,20,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4870,6 +4881,13 @@ func (x *PutFileRequest) GetComplete() bool {
 		return x.Complete
 	}
 	return false
+}
+
+func (x *PutFileRequest) GetProject() string {
+	if x != nil {
+		return x.Project
+	}
+	return ""
 }
 
 type PutFileResponse struct {
@@ -9474,9 +9492,12 @@ type Load struct {
 	// The setting max-sandboxes.
 	MaxSandboxes int32 `protobuf:"varint,23,opt,name=max_sandboxes,json=maxSandboxes,proto3" json:"max_sandboxes,omitempty"`
 	// The host's load average over a minute, per CPU.
-	RunQueue      float64 `protobuf:"fixed64,24,opt,name=run_queue,json=runQueue,proto3" json:"run_queue,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunQueue float64 `protobuf:"fixed64,24,opt,name=run_queue,json=runQueue,proto3" json:"run_queue,omitempty"`
+	// Despite disk_pressure, the node serves all projects but the barred ones, which have caused it.
+	ReserveOpen    bool     `protobuf:"varint,25,opt,name=reserve_open,json=reserveOpen,proto3" json:"reserve_open,omitempty"`
+	BarredProjects []string `protobuf:"bytes,26,rep,name=barred_projects,json=barredProjects,proto3" json:"barred_projects,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Load) Reset() {
@@ -9619,6 +9640,20 @@ func (x *Load) GetRunQueue() float64 {
 		return x.RunQueue
 	}
 	return 0
+}
+
+func (x *Load) GetReserveOpen() bool {
+	if x != nil {
+		return x.ReserveOpen
+	}
+	return false
+}
+
+func (x *Load) GetBarredProjects() []string {
+	if x != nil {
+		return x.BarredProjects
+	}
+	return nil
 }
 
 // HostProblem is a condition of a node's host that impairs its sandboxes.
@@ -9836,7 +9871,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05grant\x18\x03 \x01(\tR\x05grant\"\xff\x02\n" +
+	"\x05grant\x18\x03 \x01(\tR\x05grant\"\x99\x03\n" +
 	"\fFetchRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12$\n" +
@@ -9847,7 +9882,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x04warm\x18\x06 \x01(\v2\x13.agent.v1.ResourcesR\x04warm\x12\x18\n" +
 	"\areplica\x18\a \x01(\bR\areplica\x124\n" +
 	"\x04keys\x18\b \x03(\v2 .agent.v1.FetchRequest.KeysEntryR\x04keys\x12\x16\n" +
-	"\x06sealed\x18F \x01(\bR\x06sealed\x1a7\n" +
+	"\x06sealed\x18F \x01(\bR\x06sealed\x12\x18\n" +
+	"\aproject\x18\x14 \x01(\tR\aproject\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x93\x01\n" +
@@ -10046,12 +10082,13 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x18RemoveCheckpointResponse\"/\n" +
 	"\x12CancelBuildRequest\x12\x19\n" +
 	"\bbuild_id\x18\x01 \x01(\tR\abuildId\"\x15\n" +
-	"\x13CancelBuildResponse\"l\n" +
+	"\x13CancelBuildResponse\"\x86\x01\n" +
 	"\x0ePutFileRequest\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1a\n" +
-	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"C\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x18\n" +
+	"\aproject\x18\x14 \x01(\tR\aproject\"C\n" +
 	"\x0fPutFileResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\xf8\x03\n" +
@@ -10478,7 +10515,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\",\n" +
 	"\x16RemoveImageCopyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17RemoveImageCopyResponse\"\xb2\x04\n" +
+	"\x17RemoveImageCopyResponse\"\xfe\x04\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -10499,7 +10536,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\aversion\x18\x15 \x01(\x03R\aversion\x12\x1a\n" +
 	"\badmitted\x18\x16 \x03(\x06R\badmitted\x12#\n" +
 	"\rmax_sandboxes\x18\x17 \x01(\x05R\fmaxSandboxes\x12\x1b\n" +
-	"\trun_queue\x18\x18 \x01(\x01R\brunQueue\"S\n" +
+	"\trun_queue\x18\x18 \x01(\x01R\brunQueue\x12!\n" +
+	"\freserve_open\x18\x19 \x01(\bR\vreserveOpen\x12'\n" +
+	"\x0fbarred_projects\x18\x1a \x03(\tR\x0ebarredProjects\"S\n" +
 	"\vHostProblem\x12\x14\n" +
 	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
