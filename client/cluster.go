@@ -24,6 +24,8 @@ type Status struct {
 	Sandboxes map[string]int `json:"sandboxes"`
 	// SandboxesHere counts the sandboxes of the requested project, if Sandboxes counts those of all projects.
 	SandboxesHere map[string]int `json:"sandboxes_here,omitzero"`
+	// Frozen counts the running sandboxes whose node has frozen them for lack of disk space or memory.
+	Frozen int `json:"frozen,omitempty"`
 
 	Templates int       `json:"templates"`
 	Capacity  Resources `json:"capacity"`

@@ -150,6 +150,9 @@ func inProjectRows(w io.Writer, st *client.Status) {
 		command.Row(w, "sandboxes", counts(st.Sandboxes))
 		command.Row(w, "templates", strconv.Itoa(st.Templates))
 	}
+	if st.Frozen > 0 {
+		command.Row(w, "frozen", fmt.Sprintf("%d of the running sandboxes, for lack of disk space or memory; see `cloister events --type frozen`", st.Frozen))
+	}
 	if st.Waiting != nil {
 		command.Row(w, "waiting creates", waitingText(st.Waiting))
 	}

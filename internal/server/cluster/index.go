@@ -44,6 +44,7 @@ type Index struct {
 type countKey struct {
 	project types.Project
 	state   types.SandboxState
+	frozen  bool
 }
 
 type endedEntry struct {
@@ -248,7 +249,7 @@ func (x *Index) unlist(e *Entry) {
 
 // count requires mu.
 func (x *Index) count(box *types.Sandbox, by int) {
-	t := countKey{project: box.Project, state: box.State}
+	t := countKey{project: box.Project, state: box.State, frozen: box.Frozen()}
 	if x.counts[t] += by; x.counts[t] == 0 {
 		delete(x.counts, t)
 	}
@@ -307,7 +308,7 @@ func (x *Index) States(of types.Scope) map[types.SandboxState]int {
 	out := make(map[types.SandboxState]int)
 	if of.SingleProject() {
 		for _, s := range types.States() {
-			if n := x.counts[countKey{of.Project(), s}]; n > 0 {
+			if n := x.counts[countKey{of.Project(), s, false}] + x.counts[countKey{of.Project(), s, true}]; n > 0 {
 				out[s] = n
 			}
 		}
@@ -319,6 +320,18 @@ func (x *Index) States(of types.Scope) map[types.SandboxState]int {
 		}
 	}
 	return out
+}
+
+// Frozen counts the frozen sandboxes in a scope.
+func (x *Index) Frozen(of types.Scope) (count int) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	for t, n := range x.counts {
+		if t.frozen && of.Sees(t.project) {
+			count += n
+		}
+	}
+	return count
 }
 
 // CountByProject counts, per project, the sandboxes that are live or may return with their node.

@@ -23,6 +23,7 @@ type Status struct {
 	Sandboxes map[types.SandboxState]int
 	// Here counts the sandboxes of the requested project if Sandboxes covers all projects. Otherwise it is nil.
 	Here      map[types.SandboxState]int
+	Frozen    int
 	Templates int
 	Outdated  Outdated
 	Waiting   waitqueue.Summary
@@ -59,7 +60,7 @@ func (c *Manager) Status(ctx context.Context) (Status, error) {
 	}
 	s := Status{
 		About: c.cluster.About, StartedAt: c.cluster.Started, Project: scope.Project(), Templates: count, Sandboxes: c.cluster.Index.States(scope), Here: here,
-		NodeSummary: c.nodeSummary(), Outdated: listOutdated(c.cluster, scope, asked, saved), Waiting: c.cluster.Queue.Summary(scope),
+		NodeSummary: c.nodeSummary(), Outdated: listOutdated(c.cluster, scope, asked, saved), Waiting: c.cluster.Queue.Summary(scope), Frozen: c.cluster.Index.Frozen(scope),
 	}
 	s.Ready = s.Nodes[types.NodeReady] > 0 && (c.cluster.About.Ready == nil || c.cluster.About.Ready())
 	if scope.SeesHosts() {

@@ -981,6 +981,7 @@ Status:
   machines_alone: Set if the caller may not read projects, so that sandboxes and templates are omitted.
   nodes: Number of nodes by state.
   sandboxes: Number of sandboxes by state.
+  frozen: Number of running sandboxes that are frozen because their node is low on disk space or memory.
   sandboxes_here: Number of sandboxes by state in the request's project, if sandboxes covers all projects.
   behind: Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded.
   backup: Only for cluster administrators.

@@ -46,7 +46,7 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 	}
 	out := statusToWire(st)
 	if !httpio.CallerOf(r).Rights.May("/v1/sandboxes", r.Header.Get(client.ProjectHeader)) {
-		out.MachinesAlone, out.Sandboxes, out.Templates, out.Outdated = true, map[string]int{}, 0, nil
+		out.MachinesAlone, out.Sandboxes, out.Templates, out.Outdated, out.Frozen = true, map[string]int{}, 0, nil, 0
 	}
 	if h.backups != nil && httpio.CallerOf(r).Rights.May("/v1/restore", "") { // cluster administrators
 		last := h.backups.Status()

@@ -23,7 +23,7 @@ func resourcesToWire(r types.Resources) client.Resources { return client.Resourc
 func statusToWire(s sandboxes.Status) client.Status {
 	w := client.Status{
 		Version: s.Version, StartedAt: s.StartedAt.UTC(), Ready: s.Ready, APIURL: s.APIURL, ProxyURL: s.ProxyURL, Domain: s.Domain,
-		Nodes: make(map[string]int, len(s.Nodes)), Sandboxes: make(map[string]int, len(s.Sandboxes)), Templates: s.Templates,
+		Nodes: make(map[string]int, len(s.Nodes)), Sandboxes: make(map[string]int, len(s.Sandboxes)), Templates: s.Templates, Frozen: s.Frozen,
 		Capacity: resourcesToWire(s.Capacity), Allocated: resourcesToWire(s.Allocated), Behind: s.Behind, Outdated: outdatedToWire(s.Outdated),
 	}
 	if s.Project != "" {
