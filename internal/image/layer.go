@@ -92,6 +92,9 @@ func (s *Store) layerChecksum(digest string) (uint32, error) {
 
 // exhaustedIfFull maps a full disk to ErrExhausted. The message still names the file.
 func exhaustedIfFull(err error) error {
+	if errors.Is(err, unix.ENOSPC) && errors.Is(err, errdefs.ErrExhausted) { // a refused claim explains itself
+		return fullError{err}
+	}
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return fullError{errdefs.Exhaustedf("the disk is full: %v; free some space and try again", err)}
 	}

@@ -175,7 +175,7 @@ func (p *pull) download(ctx context.Context, l layer) (*unpackedLayer, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := p.store.newChunkWriter(f, p.seeds)
+	out := p.store.newChunkWriter(ctx, f, p.seeds)
 	entries, err := p.receive(ctx, l, out)
 	if err == nil {
 		err = out.finish(ctx)

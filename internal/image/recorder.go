@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/image/delta"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 )
 
 // Recorder turns the archives that a build sandbox produces after its steps into one layer per step. It omits the files that the node
@@ -44,6 +45,7 @@ func (r *Recorder) Add(ctx context.Context, archive io.Reader) (layer Layer, err
 		return Layer{}, err
 	}
 	defer func() { err = errors.Join(err, spool.Close()) }()
+	spool.Admit = diskclaim.From(ctx).Use
 	next, err := delta.Read(ctx, archive, r.last, r.store.cfg.Limits, spool)
 	if err != nil {
 		return Layer{}, err
@@ -64,6 +66,7 @@ func (r *Recorder) Add(ctx context.Context, archive io.Reader) (layer Layer, err
 // write writes what is new in next to f and moves it into the store.
 func (r *Recorder) write(ctx context.Context, f *os.File, next *delta.Archive) (Layer, error) {
 	out := newImageWriter(f)
+	out.claim = diskclaim.From(ctx)
 	entries, err := next.Write(ctx, out, r.last, func(off, size int64) tree.Content {
 		return tree.Extent{File: f, Off: off, Bytes: size}
 	})

@@ -14,6 +14,9 @@ const copyBuffer = 256 << 10
 
 // Spool stores the contents of streamed files in an unlinked temporary file, so even a crash frees the space.
 type Spool struct {
+	// Admit, if set, may refuse each write.
+	Admit func(bytes int64) error
+
 	file *os.File
 	end  int64
 	// stale is the offset up to which the file may contain rewound data. Beyond it, the file has only zeros.
@@ -41,7 +44,7 @@ func (s *Spool) Add(r io.Reader, size int64) (Content, error) {
 		return nil, nil //nolint:nilnil // an empty file has no Content
 	}
 	part := Extent{File: s.file, Off: s.end, Bytes: size}
-	w := &sparseWriter{file: s.file, at: s.end, stale: s.stale}
+	w := &sparseWriter{file: s.file, at: s.end, stale: s.stale, admit: s.Admit}
 	n, err := io.CopyBuffer(w, io.LimitReader(r, size), s.buf)
 	s.end += n
 	if err == nil && w.written < s.end {
@@ -58,14 +61,20 @@ func (s *Spool) Add(r io.Reader, size int64) (Content, error) {
 
 // sparseWriter writes to a range of a file and skips blocks of zeros.
 type sparseWriter struct {
-	file *os.File
-	at   int64
+	admit func(bytes int64) error
+	file  *os.File
+	at    int64
 	// Below stale, zeros must be written explicitly. written is the end of the last write without a trailing hole.
 	stale, written int64
 }
 
 // Write implements io.Writer.
 func (s *sparseWriter) Write(p []byte) (n int, err error) {
+	if s.admit != nil {
+		if err := s.admit(int64(len(p))); err != nil {
+			return 0, err
+		}
+	}
 	if s.at < s.stale || p[len(p)-1] != 0 {
 		defer func() { s.written = s.at }()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
 )
 
@@ -34,10 +35,14 @@ func (ps *pools) admit(ctx context.Context, r *journal.Record) (*instance, error
 	if r.Warm && ps.Waiting() > 0 {
 		return nil, errdefs.Exhaustedf("no capacity for warm sandboxes: other sandboxes are waiting for it")
 	}
-	if why := ps.cfg.DiskPressure(); why != "" {
+	owner := r.Project
+	if r.Warm {
+		owner = pressure.Nobody
+	}
+	if why := ps.diskPressureOn(owner); why != "" {
 		return nil, errdefs.Exhaustedf("node %s is not accepting new sandboxes: %s", ps.cfg.Name, why)
 	}
-	if err := ps.checkMemory(); err != nil {
+	if err := ps.checkMemory(owner); err != nil {
 		return nil, err
 	}
 	var in *instance

@@ -91,10 +91,12 @@ func assemble(cfg Config, d *Deps) *Agent {
 		clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}
+	rg.openLedgers()
 	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &hostinfo.Meter{Disk: cfg.usedDisk}}
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
 		HostPaths: cfg.HostPaths, DataDir: cfg.DataDir, Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
+		Charge: rg.chargeNamed,
 	})
 	a.guests = &guests{
 		used:     cputime.NewMeter(),

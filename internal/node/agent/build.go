@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
@@ -33,6 +34,10 @@ func (h buildHost) Go(work func(context.Context)) bool {
 		defer done()
 		work(ctx)
 	})
+}
+
+func (h buildHost) Charge(ctx context.Context, p types.Project) (inner context.Context, done func()) {
+	return h.chargeTo(ctx, p)
 }
 
 func (h buildHost) Released() { h.wakeReconciler() }
@@ -94,7 +99,7 @@ func (h buildHost) Open(ctx context.Context, o builder.SandboxSpec) (builder.San
 func (h buildHost) admitOrWait(ctx context.Context, o *builder.SandboxSpec) (*instance, error) {
 	deadline := time.Now().Add(capacityTimeout)
 	for told := false; ; told = true {
-		in, err := h.creator.admitBuild(ctx, o.Build, o.Image, o.Size)
+		in, err := h.creator.admitBuild(ctx, o.Build, o.Image, o.Size, o.Project)
 		if !errors.Is(err, errdefs.ErrExhausted) || time.Now().After(deadline) || !within(o.Size, h.journal.Totals().Capacity) {
 			return in, err
 		}
@@ -114,8 +119,8 @@ func within(request, capacity types.Resources) bool {
 
 // admitBuild admits a sandbox for a build's steps. It returns with op held, which the caller releases with abandon. The sandbox is never
 // reported, only the caller stops it, and Recover cleans it up after a crash.
-func (cr *creator) admitBuild(ctx context.Context, buildID, digest string, size types.Resources) (*instance, error) {
-	r := cr.pools.newRecord(poolKey{Digest: digest, Size: size}, &checkpoint.Manifest{})
+func (cr *creator) admitBuild(ctx context.Context, buildID, digest string, size types.Resources, p types.Project) (*instance, error) {
+	r := cr.pools.newRecord(poolKey{Digest: digest, Size: size, Owner: p}, &checkpoint.Manifest{})
 	r.BuildID, r.AllowInternet = buildID, true
 	return cr.pools.admit(ctx, &r)
 }
@@ -142,11 +147,20 @@ func (s *buildSandbox) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (s *buildSandbox) SaveLayer(ctx context.Context, dir string) (archive string, err error) {
+	if err := diskclaim.From(ctx).Reserve(s.a.guests.footprint(s.in.id).DiskBytes); err != nil {
+		return "", err
+	}
+	defer func() { _ = diskclaim.From(ctx).Reserve(0) }() // the next write notices a shortage
 	_, err = s.a.guests.save(ctx, s.in.id, engine.SaveSpec{Dir: dir, Kind: engine.SaveLayer})
 	return filepath.Join(dir, engine.LayerFile), err
 }
 
 func (s *buildSandbox) SaveMemory(ctx context.Context, id string) (*agentv1.Checkpoint, error) {
+	size, claim := s.a.guests.saveSize(s.in), diskclaim.From(ctx)
+	if err := claim.Reserve(size.Files + size.Memory); err != nil {
+		return nil, err
+	}
+	defer func() { _ = claim.Use(size.Files + size.Memory) }() // it is reserved; the checkpoint names no project
 	m, err := s.a.saver.saveCheckpoint(ctx, s.in, id, engine.SaveSpec{Kind: engine.SaveMemory})
 	if err != nil {
 		return nil, err

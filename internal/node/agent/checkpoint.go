@@ -193,6 +193,11 @@ func (sv *saver) snapshot(ctx context.Context, in *instance, id string, kind typ
 }
 
 func (sv *saver) snapshotRunning(ctx context.Context, in *instance, id string, kind types.CheckpointKind) (checkpoint.Manifest, error) {
+	admitted, err := sv.guests.admitSave(in, kind)
+	defer admitted()
+	if err != nil {
+		return checkpoint.Manifest{}, err
+	}
 	ctx, done := in.interruptible(ctx)
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, in.saveTimeout(sv.cfg.PauseTimeout))

@@ -51,7 +51,7 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	a.artifacts.Holds.Hold(o.pool.Digest) // until the sandbox's record refers to the image
 	in, path, err := a.creator.createOnce(ctx, o)
 	a.artifacts.Holds.Release(o.pool.Digest)
-	if errors.Is(err, syscall.ENOSPC) {
+	if errors.Is(err, syscall.ENOSPC) && !isRefused(err) {
 		err = errdefs.Unavailablef("the disk of node %s is full: the node recovers automatically once space is freed (%v)", a.node, err)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errCreateCanceled) {
@@ -96,7 +96,9 @@ type creator struct {
 
 // createOnce creates a sandbox. If the idempotency key was used before, it returns the sandbox of that create.
 func (cr *creator) createOnce(ctx context.Context, o *createSpec) (*instance, string, error) {
-	err := cr.artifacts.FetchMissing(ctx, o.template, o.pool.Digest, o.pool.Checkpoint, o.sources)
+	charged, done := cr.chargeTo(ctx, o.project)
+	err := cr.artifacts.FetchMissing(charged, o.template, o.pool.Digest, o.pool.Checkpoint, o.sources)
+	done()
 	if err != nil {
 		return nil, "", err
 	}
@@ -217,6 +219,11 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 func (cr *creator) coldStart(ctx context.Context, o *createSpec) (*instance, error) {
 	r := cr.pools.newRecord(o.pool, &o.from)
 	o.fill(&r)
+	admitted, err := cr.admitRestore(o.project, o.pool.Checkpoint, false)
+	defer admitted()
+	if err != nil {
+		return nil, err
+	}
 	in, err := cr.pools.admit(ctx, &r)
 	if err != nil {
 		return nil, err

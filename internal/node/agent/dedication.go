@@ -63,6 +63,11 @@ func (a *Agent) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*agen
 	if err := a.CheckServer(); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
+	claim := a.diskLedger.Claim(projectNamed(req.GetProject()))
+	defer claim.Done()
+	if err := claim.Use(int64(len(req.GetData()))); err != nil {
+		return nil, wire.ToConnectError(err)
+	}
 	return a.Builder.PutFile(ctx, req)
 }
 

@@ -9,8 +9,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/lib/sparse"
 	"github.com/cloister-dev/cloister/internal/node/saveplan"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
@@ -76,20 +74,9 @@ func (ev *evacuator) saveAll(ctx context.Context, cause types.Cause) Saved {
 
 // sizes estimates what the saves of sandboxes write.
 func (ev *evacuator) sizes(all []*instance) []saveplan.Size {
-	const unshared, metadataShare = 4 << 20, 64 // what a save copies despite reflinks
-	reflinks := sparse.ProbeReflink(ev.cfg.ScratchDir, "probe-") == nil
 	sizes := make([]saveplan.Size, len(all))
 	for i, in := range all {
-		var f engine.Footprint
-		if meter, ok := ev.guests.engine.(engine.Meter); ok {
-			f, _ = meter.Footprint(in.id) // zero without a guest
-		}
-		if sizes[i].Files = f.DiskBytes; reflinks {
-			sizes[i].Files = min(f.DiskBytes, unshared+f.DiskBytes/metadataShare)
-		}
-		if in.record().Engine.SavesMemory() {
-			sizes[i].Memory = max(f.MemoryBytes, 1)
-		}
+		sizes[i] = ev.guests.saveSize(in)
 	}
 	return sizes
 }

@@ -36,6 +36,8 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 		return nil, wire.ToConnectError(err)
 	}
 	from := sourcesOf(req)
+	ctx, done := a.chargeNamed(ctx, req.GetProject())
+	defer done()
 	var resp *agentv1.FetchResponse
 	var err error
 	switch digest, id := req.GetImageDigest(), req.GetCheckpointId(); {

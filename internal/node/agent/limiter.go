@@ -3,24 +3,29 @@ package agent
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// startLimiter limits concurrent cold starts. Starts for requests go first, in FIFO order. Starts for the warm pool run only when no request waits.
-// A full queue rejects new starts.
+// startLimiter limits concurrent cold starts. Starts for requests go first: projects take turns, each in FIFO order. Starts for the warm pool
+// run only when no request waits. A project whose queue is full gets no new starts.
 type startLimiter struct {
 	maxQueued int
 
 	mu         sync.Mutex
 	free       int
-	foreground []*waiter // starts for requests
+	round      int       // of the last start for a request
+	foreground []*waiter // starts for requests, by round
 	background []*waiter // background starts
 }
 
 type waiter struct {
+	project types.Project
+	round   int // has one start of each project
 	since   time.Time
 	granted chan struct{} // closed when the waiter gets a slot
 }
@@ -30,18 +35,26 @@ func newStartLimiter(slots, limit int) *startLimiter {
 }
 
 // acquire waits for a slot, which the caller must release. It returns ErrExhausted if the queue is full, or the error of ctx.
-func (g *startLimiter) acquire(ctx context.Context, background bool) error {
-	t := &waiter{since: time.Now(), granted: make(chan struct{})}
+func (g *startLimiter) acquire(ctx context.Context, p types.Project, background bool) error {
+	t := &waiter{project: p, since: time.Now(), granted: make(chan struct{})}
 	g.mu.Lock()
 	queue := &g.foreground
 	if background {
 		queue = &g.background
 	}
-	if len(*queue) >= g.maxQueued {
+	queued := 0
+	t.round = g.round + 1
+	for _, o := range *queue {
+		if o.project == p {
+			queued, t.round = queued+1, o.round+1
+		}
+	}
+	if queued >= g.maxQueued {
 		g.mu.Unlock()
 		return errdefs.Exhaustedf("the start queue is full (%d sandboxes): try again later, or raise max-concurrent-starts", g.maxQueued)
 	}
-	*queue = append(*queue, t)
+	at, _ := slices.BinarySearchFunc(*queue, t.round+1, func(o *waiter, round int) int { return o.round - round })
+	*queue = slices.Insert(*queue, at, t)
 	g.admit()
 	g.mu.Unlock()
 	select {
@@ -77,6 +90,8 @@ func (g *startLimiter) admit() {
 		queue := &g.foreground
 		if len(*queue) == 0 {
 			queue = &g.background
+		} else {
+			g.round = g.foreground[0].round
 		}
 		if len(*queue) == 0 {
 			return
@@ -94,5 +109,5 @@ func (g *startLimiter) waiting() (n int, age time.Duration) {
 	if len(g.foreground) == 0 {
 		return 0, 0
 	}
-	return len(g.foreground), time.Since(g.foreground[0].since)
+	return len(g.foreground), time.Since(slices.MinFunc(g.foreground, func(x, y *waiter) int { return x.since.Compare(y.since) }).since)
 }

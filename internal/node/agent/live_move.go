@@ -116,7 +116,7 @@ func (mv *mover) isTarget(ctx context.Context, targets []types.NodeID) bool {
 //
 // Preconditions: the caller holds in.op.
 func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, peers []transfer.Peer) (moved int64, err error) {
-	if err := mv.guests.limiter.acquire(ctx, false); err != nil {
+	if err := mv.guests.limiter.acquire(ctx, in.record().Project, false); err != nil {
 		return 0, err
 	}
 	defer mv.guests.limiter.release()

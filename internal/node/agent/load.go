@@ -19,6 +19,9 @@ func (a *Agent) Load() *agentv1.Load {
 func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.Now())
 	out.DiskPressure, out.Evacuation = a.cfg.DiskPressure(), agentv1.Evacuation(a.evacuation.Load())
+	if out.GetDiskPressure() != "" {
+		out.BarredProjects, out.ReserveOpen = a.diskLedger.Barred()
+	}
 	reported := l.Admissions
 	for _, r := range a.servers {
 		reported = min(reported, r.admissions.Load())

@@ -431,7 +431,7 @@ func TestUnmovableSandboxes(t *testing.T) {
 		if _, err := n.detach(types.NewSandboxID(n.NodeID())); !errors.Is(err, errdefs.ErrNotFound) {
 			t.Errorf("unknown: %v", err)
 		}
-		in, err := n.creator.admitBuild(t.Context(), "b-1", digestOf("one"), small())
+		in, err := n.creator.admitBuild(t.Context(), "b-1", digestOf("one"), small(), "")
 		m.check(err)
 		if _, err := n.detach(in.id); !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), "build b-1") {
 			t.Errorf("Depart of a build sandbox: %v", err)

@@ -88,6 +88,11 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 	if !e.SavesMemory() && reason != "" {
 		reason = e.FilesOnly(reason)
 	}
+	admitted, err := sv.guests.admitPause(in, kind, cause)
+	defer admitted()
+	if err != nil {
+		return fmt.Errorf("sandbox %s was not paused: %w", in.id, err)
+	}
 	if err := sv.putPausing(ctx, in, cause, reason); err != nil {
 		return err
 	}
@@ -219,6 +224,9 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 		return nil // any remaining work is scheduled for a retry
 	}
 	tries := in.pauseFailed(now())
+	if isRefused(err) { // it waits for space, and retains its processes
+		return sv.postponePause(ctx, in, tries-1, err)
+	}
 	if tries < maxAutoPauses && !errors.Is(err, errdefs.ErrUnsupported) {
 		return err
 	}

@@ -92,13 +92,23 @@ func (in *instance) beginPoint() (end func(error) (failedBefore bool)) {
 // bandwidth that requests need more.
 func (sv *saver) savePoints(ctx context.Context) {
 	for retry.Wait(ctx, pointPoll) {
-		for _, in := range sv.duePoints(now()) {
-			if ctx.Err() == nil && !sv.evacuating() && in.tryLock() {
-				sv.savePoint(ctx, in)
-				sv.release(in)
-			}
+		for more := true; more; {
+			more = sv.savePointRound(ctx)
 		}
 	}
+}
+
+// savePointRound saves the most overdue point of each project, and reports whether there was one.
+func (sv *saver) savePointRound(ctx context.Context) bool {
+	served := map[types.Project]bool{}
+	for _, in := range sv.duePoints(now()) {
+		if p := in.record().Project; !served[p] && ctx.Err() == nil && !sv.evacuating() && in.alive() && in.tryLock() {
+			served[p] = true
+			sv.savePoint(ctx, in)
+			sv.release(in)
+		}
+	}
+	return len(served) > 0
 }
 
 // duePoints returns the sandboxes whose recovery point is due, the most overdue first.
@@ -144,8 +154,13 @@ var errInterrupted = errors.New("the save was interrupted")
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
-	if why := sv.cfg.DiskPressure(); why != "" {
+	if why := sv.diskPressureOn(in.record().Project); why != "" {
 		return errdefs.Exhaustedf("node %s is low on disk space: %s", sv.cfg.Name, why)
+	}
+	admitted, err := sv.guests.admitSave(in, in.record().Engine.BestCheckpoint())
+	defer admitted()
+	if err != nil {
+		return err
 	}
 	id, at := wire.NewPauseID(in.id, in.record().Generation+1), now() // the point has everything from before the save
 	in.nextPoint = id

@@ -46,7 +46,7 @@ func started(m *testHost) *node {
 	m.cfg.WarmMin, m.cfg.WarmMax = 2, 4
 	n := m.boot()
 	m.requireTokens()
-	in, err := n.creator.admitBuild(t.Context(), "build-1", digestOf("one"), small())
+	in, err := n.creator.admitBuild(t.Context(), "build-1", digestOf("one"), small(), "")
 	m.check(err)
 	g, err := n.guests.boot(t.Context(), in)
 	m.check(err)

@@ -117,6 +117,8 @@ func (mv *mover) receive(ctx context.Context, in *instance, from transfer.Source
 	}
 	ctx, done := in.interruptible(ctx)
 	defer done()
+	ctx, charged := mv.chargeTo(ctx, r.Project)
+	defer charged()
 	moved, err = mv.fetchFor(ctx, &r, from)
 	if err == nil && isLiveMove(&r) {
 		moved, err = mv.loadGuest(ctx, in, departed, from.Peers)

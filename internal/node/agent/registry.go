@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 )
 
 // registry holds the node's sandboxes and the dependencies that all components share.
@@ -29,6 +30,12 @@ type registry struct {
 	wake    chan struct{} // capacity 1; wakes the reconcile loop
 	// lowMemory is set while the node is short of memory.
 	lowMemory atomic.Bool
+	// The ledgers admit the node's work for projects.
+	diskLedger, memoryLedger *pressure.Ledger
+	// evictable is the memory of the warm and resident guests, in bytes.
+	evictable atomic.Int64
+	// reflinks is set once the node's disk is known to support them.
+	reflinks atomic.Bool
 	// listeners have capacity 1 and are signaled when there is something to report.
 	listeners []chan struct{}
 	// evacuation is an agentv1.Evacuation.

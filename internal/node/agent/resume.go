@@ -130,6 +130,11 @@ func (sv *saver) resumePaused(ctx context.Context, in *instance, w *resumeSpec) 
 			return err
 		}
 	}
+	admitted, err := sv.admitResume(in, in.record())
+	defer admitted()
+	if err != nil {
+		return err
+	}
 	if err := sv.readmit(ctx, in, in.record()); err != nil {
 		return err
 	}
@@ -185,7 +190,7 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	if err := sv.checkNotEvacuating(); err != nil {
 		return err
 	}
-	if err := sv.checkMemory(); err != nil && r.AwaitsMemory() {
+	if err := sv.checkMemory(r.Project); err != nil && !mustResume(&r) {
 		return err
 	}
 	return sv.pools.withCapacity(ctx, r.NeededToResume(), func() error {

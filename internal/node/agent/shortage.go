@@ -18,7 +18,8 @@ import (
 )
 
 // When the node is short of disk space or memory, it freezes the sandboxes that package pressure names, and thaws them afterwards. A frozen
-// sandbox stays in the running state, and its Cause marks it. Freezing frees no memory, so the node also pauses its largest sandbox.
+// sandbox stays in the running state, and its Cause marks it. Freezing frees no memory, so the node also pauses a sandbox of
+// the project that has caused the shortage.
 const (
 	reasonLowDisk = "its node is low on disk space"
 	// reliefInterval is how often the node checks whether sandboxes can continue.
@@ -59,6 +60,7 @@ func (a *Agent) watchShortage(ctx context.Context) {
 		return
 	}
 	s := &shortage{Agent: a, freezer: freezer, pauseTried: map[types.SandboxID]time.Time{}}
+	s.countVolumeOwners(ctx)
 	for {
 		disk, memory := a.cfg.Levels()
 		at := time.Now()
@@ -75,41 +77,25 @@ func (a *Agent) watchShortage(ctx context.Context) {
 	}
 }
 
-// checkMemory returns ErrExhausted if the node is short of memory. Unlike the journal's limits, this includes the overhead of guests.
-func (rg *registry) checkMemory() error {
-	if !rg.lowMemory.Load() {
-		return nil
-	}
-	return errdefs.Exhaustedf("node %s is low on memory: pause or kill some of its sandboxes; reserved-memory sets the limit", rg.cfg.Name)
-}
-
 // stopCauses samples the guests, and stops those that cause a shortage.
 func (s *shortage) stopCauses(ctx context.Context, disk, memory pressure.Level, at time.Time) {
 	if s.lowMemory.Swap(memory.Short()) != memory.Short() {
 		s.wakeReconciler() // it evicts warm and resident guests
 	}
-	var onDisk, inMemory []pressure.Usage
-	s.footprints = map[types.SandboxID]engine.Footprint{}
-	for _, in := range s.instances() {
-		r := in.record()
-		if r.State != types.StateRunning && r.BuildID == "" {
-			continue
-		}
-		f, err := s.freezer.Footprint(in.id)
-		if err != nil {
-			continue // it has no guest
-		}
-		s.footprints[in.id] = f
-		guest := in.currentIncarnation()
-		onDisk = append(onDisk, pressure.Usage{ID: in.id, Guest: guest, Bytes: f.DiskBytes, Written: f.WrittenBytes})
-		inMemory = append(inMemory, pressure.Usage{ID: in.id, Guest: guest, Bytes: f.MemoryBytes})
-	}
-	for _, u := range s.disk.Observe(disk, onDisk, at) {
+	onDisk, inMemory := s.measure()
+	for _, u := range onDisk.causes(&s.disk, s.diskLedger, disk, at) {
 		s.stop(ctx, u, types.CauseLowDisk, reasonLowDisk)
 	}
-	for _, u := range s.memory.Observe(memory, inMemory, at) {
+	for _, u := range inMemory.causes(&s.memory, s.memoryLedger, memory, at) {
 		s.stop(ctx, u, types.CauseLowMemory, types.ReasonLowMemory)
 	}
+}
+
+// causes records the sample, and returns the sandboxes that must stop.
+func (c *consumers) causes(t *pressure.Tracker, g *pressure.Ledger, l pressure.Level, at time.Time) []pressure.Usage {
+	g.Observe(c.projects)
+	t.ByProject = g.Shared()
+	return slices.DeleteFunc(t.Observe(l, c.sandboxes, at), func(u pressure.Usage) bool { return !l.Critical() && g.Spares(u.Project) })
 }
 
 // stop freezes a sandbox. A build fails instead, because it holds its sandbox's op.
@@ -230,30 +216,50 @@ func (s *shortage) relieve(disk, memory pressure.Level, at time.Time) {
 		clear(s.pauseTried)
 		s.wakeOldest(waiting, memory, at)
 	} else if at.Sub(s.starvedAt) >= pauseDelay {
-		s.pauseLargest(disk, at)
+		s.pauseCause(disk, at)
 	}
 }
 
-// pauseLargest pauses the sandbox with the most memory whose checkpoint fits on the disk, unless such a pause is in flight.
-func (s *shortage) pauseLargest(disk pressure.Level, at time.Time) {
-	if _, inFlight := s.busy.Load(s.pausing); inFlight {
-		return
-	}
-	var largest *instance
-	var bytes int64
+// suspect is a running sandbox that the node could pause for memory.
+type suspect struct {
+	in *instance
+	// charge is that of its project. frozen is 1 if it is frozen for memory.
+	charge, frozen, bytes int64
+}
+
+// suspects returns the sandboxes whose checkpoint fits on the disk, of the project with the highest charge and of those that are frozen.
+func (s *shortage) suspects(disk pressure.Level, at time.Time) (all []suspect) {
+	frozen, highest := map[types.Project]bool{}, int64(1)
 	for id, f := range s.footprints {
 		in, ok := s.get(id)
+		if !ok {
+			continue
+		}
+		r := in.record()
+		c := suspect{in: in, charge: s.memoryLedger.Charge(r.Project), bytes: f.MemoryBytes}
+		if highest = max(highest, c.charge); r.Frozen() && r.Cause == types.CauseLowMemory {
+			frozen[r.Project], c.frozen = true, 1
+		}
 		fits := disk.Free-f.MemoryBytes-f.DiskBytes >= disk.Floor
-		if ok && fits && f.MemoryBytes > bytes && in.record().State == types.StateRunning && at.Sub(s.pauseTried[id]) >= pauseRetry {
-			largest, bytes = in, f.MemoryBytes
+		if fits && c.bytes > 0 && r.State == types.StateRunning && at.Sub(s.pauseTried[id]) >= pauseRetry {
+			all = append(all, c)
 		}
 	}
-	if largest == nil {
+	return slices.DeleteFunc(all, func(c suspect) bool { return c.charge < highest && !frozen[c.in.record().Project] })
+}
+
+// pauseCause pauses one suspect, unless such a pause is in flight: by its project's charge, then a frozen one, then the largest.
+func (s *shortage) pauseCause(disk pressure.Level, at time.Time) {
+	all := s.suspects(disk, at)
+	if _, inFlight := s.busy.Load(s.pausing); inFlight || len(all) == 0 {
 		return
 	}
-	s.pausing, s.pauseTried[largest.id] = largest.id, at
-	reason := fmt.Sprintf("%s, and sandbox %s was its largest, with %d MiB; it resumes when that much is free", types.ReasonLowMemory, largest.id, bytes>>20)
-	s.act(largest, func(ctx context.Context, in *instance) error {
+	c := slices.MaxFunc(all, func(x, y suspect) int {
+		return cmp.Or(cmp.Compare(x.charge, y.charge), cmp.Compare(x.frozen, y.frozen), cmp.Compare(x.bytes, y.bytes))
+	})
+	s.pausing, s.pauseTried[c.in.id] = c.in.id, at
+	reason := fmt.Sprintf("%s, and sandbox %s, whose project was taking more, had %d MiB; it resumes when that much is free", types.ReasonLowMemory, c.in.id, c.bytes>>20)
+	s.act(c.in, func(ctx context.Context, in *instance) error {
 		if _, memory := s.cfg.Levels(); memory.Recovered() { // the previous pause has just ended
 			return nil
 		}

@@ -51,6 +51,8 @@ func TestWriterIsFrozenUntilSpaceIsFree(t *testing.T) {
 		if _, err := n.DialGuest(t.Context(), writer, 80); !errors.Is(err, errdefs.ErrUnavailable) || !strings.Contains(err.Error(), "low on disk space") {
 			t.Errorf("dial: %v; want the reason", err)
 		}
+		m.check(m.host.SetUsage(writer, engine.Stats{}))
+		l.disk.Store(1050) // enough for a snapshot, but not for a thaw
 		_, err := n.save(writer, "snap-1", kindMemory)
 		m.check(err)
 		n.down()
@@ -91,7 +93,7 @@ func TestUnrecordedFreezeEndsAtARestart(t *testing.T) {
 	})
 }
 
-func TestLowMemoryPausesTheLargest(t *testing.T) {
+func TestLowMemoryPausesTheCause(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		t, l := m.t, m.withLevels()
 		l.disk.Store(9000)
@@ -107,7 +109,7 @@ func TestLowMemoryPausesTheLargest(t *testing.T) {
 		}
 		m.host.OnSave(func(types.SandboxID, engine.SaveSpec) error { l.memory.Store(1500); return nil })
 		elapse(5 * time.Second)
-		if r := n.recordOf(largest); !r.AwaitsMemory() || n.state(growing) != "running" || m.host.Frozen(growing) {
+		if r := n.recordOf(growing); !r.AwaitsMemory() || n.state(largest) != "running" {
 			t.Errorf("the largest is %q, and the other %q", n.state(largest), n.state(growing))
 		}
 	})

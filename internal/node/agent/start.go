@@ -71,7 +71,7 @@ func (gs *guests) start(ctx context.Context, in *instance, background bool, then
 func (gs *guests) startOnce(ctx context.Context, in *instance, background bool, then func(context.Context, *guestConn) error) error {
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	if err := gs.limiter.acquire(ctx, background); err != nil {
+	if err := gs.limiter.acquire(ctx, in.record().Project, background); err != nil {
 		return err
 	}
 	defer gs.limiter.release()

@@ -158,7 +158,15 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 	if o.plain() {
 		first = b.pulls
 	}
-	if err := b.startBuild(bd, first, o.cache, o.base, func(ctx context.Context) (buildResult, error) { return b.execute(ctx, bd, o) }); err != nil {
+	work := func(ctx context.Context) (buildResult, error) {
+		if req.GetShared() { // all projects depend on the cluster's own templates
+			return b.execute(ctx, bd, o)
+		}
+		ctx, done := b.host.Charge(ctx, types.ParseProject(o.cache))
+		defer done()
+		return b.execute(ctx, bd, o)
+	}
+	if err := b.startBuild(bd, first, o.cache, o.base, work); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
 	return &agentv1.BuildResponse{BuildId: bd.id}, nil

@@ -36,6 +36,9 @@ const (
 // Import is a checkpoint download. Its data survives an interruption or a restart, so that the next import of the same checkpoint resumes
 // it. It is not safe for concurrent use.
 type Import struct {
+	// Reserve, if set, admits the bytes that Begin expects.
+	Reserve func(bytes int64) error
+
 	store *Store
 	id    string
 	head  *Head // nil until Begin, unless an earlier import left one
@@ -119,7 +122,12 @@ func (im *Import) Begin(head *Head) error {
 		im.head = head
 		return nil
 	}
-	if err := im.store.CheckSpace("checkpoint "+im.id, head.Manifest.Bytes-im.linkShared(&head.Manifest)); err != nil {
+	need := head.Manifest.Bytes - im.linkShared(&head.Manifest)
+	err := im.store.CheckSpace("checkpoint "+im.id, need)
+	if err == nil && im.Reserve != nil {
+		err = im.Reserve(need)
+	}
+	if err != nil {
 		return err
 	}
 	raw, err := json.Marshal(head)

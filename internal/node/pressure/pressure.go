@@ -1,9 +1,12 @@
-// Package pressure decides which sandboxes cause a shortage of a node's disk space or memory.
+// Package pressure decides which projects and sandboxes cause a shortage of a node's disk space or memory.
 //
 // A Tracker charges each loss of free space below the floor to the sandboxes that grew in the meantime. A sandbox that is charged more than
 // a sixteenth of what is left must stop. So a fast consumer stops early, its neighbors continue, and together they never take everything.
 //
-// The package does no I/O, reads no clock and has no locks.
+// A Ledger charges losses to projects, and admits the node's own work for them. The project that has used up the space stops at the floor.
+// The others continue in the reserve below it.
+//
+// The package does no I/O and reads no clock. A Ledger's lock guards its balances and its claims.
 package pressure
 
 import (
@@ -37,6 +40,9 @@ type Level struct{ Free, Floor int64 }
 // Short reports whether less than the floor is free.
 func (l Level) Short() bool { return l.Floor > 0 && l.Free < l.Floor }
 
+// Critical reports whether only the part of the reserve is left that no project may use.
+func (l Level) Critical() bool { return l.Free < l.Floor/keptShare }
+
 // Recovered reports whether a shortage is over. The margin avoids flapping.
 func (l Level) Recovered() bool { return l.Floor == 0 || l.Free >= l.Floor+l.Floor/10 }
 
@@ -54,9 +60,13 @@ func (l Level) Interval() time.Duration {
 // MemoryFloor returns the floor for a node whose sandboxes may use budget bytes of memory.
 func MemoryFloor(budget int64) int64 { return min(max(budget/16, 256<<20), budget/8, 1<<30) }
 
+// NoGuest is the Usage.Guest of a sandbox that does not run. It retains its charge.
+const NoGuest = -1
+
 // Usage is one sandbox's use of a resource.
 type Usage struct {
-	ID types.SandboxID
+	ID      types.SandboxID
+	Project types.Project
 	// Guest changes when the sandbox is restored, which resets its counters.
 	Guest int
 	Bytes int64
@@ -66,6 +76,9 @@ type Usage struct {
 
 // Tracker follows one resource. The zero value is ready for use.
 type Tracker struct {
+	// ByProject makes the sandboxes of a project share one allowance.
+	ByProject bool
+
 	at       time.Time
 	level    Level
 	accounts map[types.SandboxID]account
@@ -75,6 +88,8 @@ type account struct {
 	Usage
 
 	grown, charged int64
+	// active means that this sample has charged it, or that it has returned with a charge.
+	active bool
 }
 
 // Due reports whether Observe needs a new sample of the sandboxes.
@@ -91,13 +106,7 @@ func (t *Tracker) Due(l Level, now time.Time) bool {
 func (t *Tracker) Observe(l Level, all []Usage, now time.Time) (causes []Usage) {
 	accounts, grown := make(map[types.SandboxID]account, len(all)), int64(0)
 	for _, u := range all {
-		a := account{Usage: u}
-		if was, ok := t.accounts[u.ID]; ok && was.Guest == u.Guest && !l.Recovered() {
-			a.grown, a.charged = max(0, u.Bytes-was.Bytes), max(0, was.charged+min(0, u.Bytes-was.Bytes))
-			if t.level.Short() { // before the shortage, the samples are too far apart
-				a.grown = max(a.grown, u.Written-was.Written)
-			}
-		}
+		a := t.carry(u, l)
 		accounts[u.ID], grown = a, grown+a.grown
 	}
 	lost := max(0, min(t.level.Free, l.Floor)-l.Free)
@@ -105,14 +114,36 @@ func (t *Tracker) Observe(l Level, all []Usage, now time.Time) (causes []Usage) 
 		lost = 0 // something else has started the shortage
 	}
 	share := min(1, float64(lost)/float64(max(1, grown)))
+	projects := map[types.Project]int64{}
 	for id, a := range accounts {
 		charge := int64(share * float64(a.grown))
-		a.charged += charge
-		if accounts[id] = a; charge > 0 && a.charged > max(minAllowance, l.Free/allowanceShare) {
+		a.charged, a.active = a.charged+charge, a.active || charge > 0
+		accounts[id] = a
+		projects[a.Project] += a.charged
+	}
+	allowance := max(minAllowance, l.Free/allowanceShare)
+	for _, a := range accounts {
+		if a.active && (a.charged > allowance || t.ByProject && a.charged > minStep && projects[a.Project] > allowance) {
 			causes = append(causes, a.Usage)
 		}
 	}
 	t.at, t.level, t.accounts = now, l, accounts
 	slices.SortFunc(causes, func(x, y Usage) int { return cmp.Or(cmp.Compare(y.Bytes, x.Bytes), cmp.Compare(x.ID, y.ID)) })
 	return causes
+}
+
+// carry returns a sandbox's account with its earlier charge, and its growth since the last sample.
+func (t *Tracker) carry(u Usage, l Level) account {
+	a := account{Usage: u}
+	switch was, ok := t.accounts[u.ID]; {
+	case !ok || l.Recovered():
+	case was.Guest != u.Guest || u.Guest == NoGuest:
+		a.charged, a.active = was.charged, u.Guest != NoGuest && l.Short()
+	default:
+		a.grown, a.charged = max(0, u.Bytes-was.Bytes), max(0, was.charged+min(0, u.Bytes-was.Bytes))
+		if t.level.Short() { // before the shortage, the samples are too far apart
+			a.grown = max(a.grown, u.Written-was.Written)
+		}
+	}
+	return a
 }

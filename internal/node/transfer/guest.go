@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
@@ -69,7 +71,7 @@ func (t *Transfers) Guest(ctx context.Context, box *checkpoint.Manifest, generat
 	need := max(0, min(info.DiskBytes, box.Resources.DiskBytes))
 	s.unreserve = func() { t.incoming.Add(-need) }
 	if need > 0 {
-		if err := t.cfg.Checkpoints.CheckSpace("the data of incoming sandboxes", t.incoming.Add(need)); err != nil {
+		if err := cmp.Or(t.cfg.Checkpoints.CheckSpace("the data of incoming sandboxes", t.incoming.Add(need)), diskclaim.From(ctx).Reserve(need)); err != nil {
 			s.Close()
 			return nil, err
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
@@ -171,6 +172,7 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 		return 0, err
 	}
 	defer im.Close()
+	im.Reserve = diskclaim.From(ctx).Reserve
 	moved, err = t.fromAny(ctx, "checkpoint "+id, from, func(ctx context.Context, o origin) (int64, error) {
 		return t.receiveFrom(ctx, o, im, id)
 	})

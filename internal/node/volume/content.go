@@ -166,7 +166,7 @@ func (k *Manager) open(w http.ResponseWriter, r *http.Request, do func(*request)
 		if q.root = root; q.foreign {
 			k.dropPartials(r.Context(), id, root.Name())
 		}
-		return do(q)
+		return k.admitted(id, q, do)
 	})
 }
 

@@ -45,7 +45,7 @@ func (k *Manager) makeDisk(ctx context.Context, dir string, size int64) error {
 		return err
 	}
 	at := filepath.Join(dir, diskFile)
-	if err := k.allocate(at, size); err != nil {
+	if err := k.allocate(ctx, at, size); err != nil {
 		return err
 	}
 	return format(ctx, at)
@@ -131,7 +131,7 @@ func (k *Manager) growDisk(ctx context.Context, dir string, size int64) error {
 	if !netfs.AwaitDetach(ctx, disk) {
 		return errdefs.Conflictf("a process on this host still has its disk mounted: try again in a moment")
 	}
-	err = k.allocate(disk, size)
+	err = k.allocate(ctx, disk, size)
 	if err == nil {
 		err = enlarge(context.WithoutCancel(ctx), disk) // an interrupted resize would corrupt the file system
 	}

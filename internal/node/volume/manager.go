@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
@@ -47,7 +48,9 @@ type Config struct {
 	Free func(dir string) (int64, error)
 	// Grow, if set, enlarges a directory's file system before a volume is allocated there.
 	Grow func(dir string, bytes int64)
-	Log  *slog.Logger
+	// Charge returns a context whose writes are admitted for a project, until done is called. Default: all are admitted.
+	Charge func(ctx context.Context, project string) (inner context.Context, done func())
+	Log    *slog.Logger
 }
 
 // Manager manages a node's volumes and serves the volume RPCs.
@@ -78,6 +81,9 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	if cfg.Free == nil {
 		cfg.Free = hoststat.FreeBytes
+	}
+	if cfg.Charge == nil {
+		cfg.Charge = func(ctx context.Context, _ string) (context.Context, func()) { return ctx, func() {} }
 	}
 	k := &Manager{cfg: cfg, servers: netfs.New(cfg.Mounts), poke: make(chan struct{}, 1), drop: make(chan struct{}, 1), backups: newBackupScheduler(), mounts: make(map[types.VolumeID]string)}
 	k.pendingDelete, k.partials = k.ownDirs(), findPartials(cfg.Dir)
@@ -128,6 +134,8 @@ func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) 
 		k.writeLabel(ctx, req.GetVolume())
 		return &agentv1.PutVolumeResponse{CopiedAt: timestamppb.New(at)}, nil
 	}
+	ctx, done := k.cfg.Charge(ctx, req.GetVolume().GetProject())
+	defer done()
 	err := k.put(ctx, req.GetVolume(), req.GetMade())
 	if err == nil && req.GetCopyOf() != "" {
 		err = k.copyFiles(ctx, types.VolumeID(req.GetCopyOf()), req.GetVolume())
@@ -228,10 +236,14 @@ func (k *Manager) copyFiles(ctx context.Context, from types.VolumeID, to *agentv
 	if err := durable.Write(mark, nil, 0o600); err != nil {
 		return fmt.Errorf("start copying the files: %w", err)
 	}
+	bytes, err := k.admitClone(ctx, from, source, target)
+	if err != nil {
+		return err
+	}
 	err = runTool(ctx, "cp", "-a", "--reflink=auto", "--sparse=auto", "--", source+"/.", target)
 	switch {
 	case err == nil:
-		return finish(target)
+		return errors.Join(diskclaim.From(ctx).Use(bytes), finish(target))
 	case !strings.Contains(err.Error(), "No space left on device"):
 		return fmt.Errorf("copy the files: %w", err)
 	case to.GetSizeBytes() > 0:
@@ -243,6 +255,8 @@ func (k *Manager) copyFiles(ctx context.Context, from types.VolumeID, to *agentv
 // ResizeVolume implements agent.v1.
 func (k *Manager) ResizeVolume(ctx context.Context, req *agentv1.ResizeVolumeRequest) (*agentv1.ResizeVolumeResponse, error) {
 	id := types.VolumeID(req.GetVolumeId())
+	ctx, done := k.chargeOwner(ctx, id)
+	defer done()
 	d, err := k.recordedDriver(id)
 	if r, ok := d.(resizer); ok && err == nil {
 		err = r.resize(ctx, id, req.GetSizeBytes())

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"os"
@@ -10,11 +11,12 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 )
 
 // allocate grows and preallocates a file if there is enough space. After a failure, the caller frees any partial allocation. Errors:
 // ErrExhausted.
-func (k *Manager) allocate(path string, size int64) error {
+func (k *Manager) allocate(ctx context.Context, path string, size int64) error {
 	k.allocMu.Lock()
 	defer k.allocMu.Unlock()
 	free, err := k.cfg.Free(filepath.Dir(path))
@@ -33,6 +35,12 @@ func (k *Manager) allocate(path string, size int64) error {
 	more := size - st.Blocks*512
 	if more > free {
 		return errdefs.Exhaustedf("the disk has no space for a volume of %s: it needs %s, and %s are available for volumes", types.FormatBytes(size), types.FormatBytes(more), types.FormatBytes(max(free, 0)))
+	}
+	if claim := diskclaim.From(ctx); more > 0 && k.onNodeDisk(path) {
+		if err := claim.Reserve(more); err != nil {
+			return err
+		}
+		defer func() { _ = claim.Use(more) }() // it is reserved
 	}
 	if k.cfg.Grow != nil {
 		k.cfg.Grow(filepath.Dir(path), more)

@@ -34,6 +34,16 @@ func (f *NodeTable) DiskPressure(id types.NodeID) string {
 	return ""
 }
 
+// AdmitsToReserve reports whether a node with disk pressure still serves a project.
+func (f *NodeTable) AdmitsToReserve(id types.NodeID, p types.Project) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if m := f.members[id]; m != nil {
+		return m.load.Reserve.Admits(p)
+	}
+	return false
+}
+
 // IsOnlySchedulable reports whether no other node accepts new sandboxes.
 func (f *NodeTable) IsOnlySchedulable(node types.NodeID) bool {
 	return !slices.ContainsFunc(f.Schedulable(), func(n types.NodeID) bool { return n != node })

@@ -93,6 +93,7 @@ type Load struct {
 	UsedDisk   float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
+	Reserve      scheduler.Reserve
 	// Problems are what the node's checks of its host have found.
 	Problems []HostProblem
 	// LowDisk means that the node would evict unused images.
@@ -121,6 +122,7 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
+		Reserve:      scheduler.Reserve{Open: w.GetReserveOpen(), Barred: w.GetBarredProjects()},
 		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems, Evacuation: w.GetEvacuation(),
 		Version: w.GetVersion(), MaxSandboxes: int(w.GetMaxSandboxes()), RunQueue: w.GetRunQueue(),
 	}
@@ -232,7 +234,7 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 		Engines: engines, MissingEngines: missing, Projects: m.record.Projects, Compat: m.compat, Images: images,
 		Capacity: m.load.Capacity, Allocated: allocated, Sandboxes: sandboxes, MaxSandboxes: m.load.MaxSandboxes, RunQueue: m.load.RunQueue,
 		Creating: max(m.load.Creating, m.inFlight), Warm: m.load.Warm, Failures: m.failures,
-		UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, DiskPressure: m.load.DiskPressure,
+		UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, DiskPressure: m.load.DiskPressure, Reserve: m.load.Reserve,
 	}
 	if len(m.load.Problems) > 0 {
 		f.views[i].Problem = m.load.Problems[0].Check

@@ -246,7 +246,7 @@ func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
 	}
 	var last error
 	for len(t.targets) > 0 {
-		err := mg.cluster.Fetch(ctx, t.targets[0], &agentv1.FetchRequest{ImageDigest: t.Sandbox.ImageDigest, TemplateId: string(t.Sandbox.TemplateID)})
+		err := mg.cluster.Fetch(ctx, t.targets[0], &agentv1.FetchRequest{ImageDigest: t.Sandbox.ImageDigest, TemplateId: string(t.Sandbox.TemplateID), Project: t.Sandbox.Project.String()})
 		if err == nil {
 			return nil
 		}

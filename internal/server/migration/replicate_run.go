@@ -342,12 +342,12 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		return publish(ctx, r)
 	}
 	if len(mg.cluster.Nodes.Holders(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
-		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
+		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID), Project: r.Project}); err != nil {
 			return err
 		}
 	}
 	err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{
-		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true,
+		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true, Project: r.Project,
 	})
 	if err != nil {
 		return err
@@ -362,7 +362,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 // CopyBuild fetches a build's image and checkpoint to a node.
 func (mg *Migrator) CopyBuild(ctx context.Context, j Job) error {
 	defer mg.templates.FreeIfDeleted(ctx, j.Template, j.Build)
-	req := &agentv1.FetchRequest{ImageDigest: j.Build.ImageDigest, TemplateId: string(j.Template)}
+	req := &agentv1.FetchRequest{ImageDigest: j.Build.ImageDigest, TemplateId: string(j.Template), Project: j.project}
 	if j.warm && j.Build.Checkpoint == "" {
 		req.Warm = wire.ResourcesToWire(cluster.OrElse(j.Build.Resources, mg.cluster.Limits.DefaultResources))
 	}
@@ -372,7 +372,7 @@ func (mg *Migrator) CopyBuild(ctx context.Context, j Job) error {
 	if j.Build.Checkpoint == "" {
 		return nil
 	}
-	return mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{CheckpointId: j.Build.ID})
+	return mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{CheckpointId: j.Build.ID, Project: j.project})
 }
 
 // forgetReplica deletes a replica from a node.

@@ -45,6 +45,7 @@ type Node struct {
 	UsedMemory float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
+	Reserve      Reserve
 	// Failures counts the node's recent failures.
 	Failures Failures
 }
@@ -113,4 +114,15 @@ func (n *Node) hasImage(digest string) bool {
 	}
 	_, ok := n.Images[digest]
 	return ok
+}
+
+// Reserve says whom a node with disk pressure still serves: if it is open, all but the barred projects, which have caused the pressure.
+type Reserve struct {
+	Open   bool
+	Barred []string
+}
+
+// Admits reports whether a project may use the reserve.
+func (r Reserve) Admits(p types.Project) bool {
+	return r.Open && !slices.Contains(r.Barred, p.String())
 }

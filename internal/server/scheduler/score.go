@@ -40,7 +40,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		v.Rejection, v.Taint = Tainted, taint
 	case tooLarge(r.Resources, v.Limit, n.DiskPressure != ""):
 		v.Rejection = TooLarge
-	case n.DiskPressure != "" && !r.IgnoreDiskPressure:
+	case n.lacksDiskFor(r):
 		v.Rejection, v.Pressure = NoDisk, n.DiskPressure
 	case !hasImage && !r.Fetch:
 		v.Rejection = NoImage
@@ -55,8 +55,16 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	return v
 }
 
+// lacksDiskFor reports whether the node's disk pressure applies to a request. The node does not charge VMs, so they get none of the reserve.
+func (n *Node) lacksDiskFor(r *Request) bool {
+	return n.DiskPressure != "" && !r.IgnoreDiskPressure && (r.VMs != nil || r.AnyProject || !n.Reserve.Admits(r.Project))
+}
+
 // score completes the verdict on a node that has passed the filters.
 func (p *rules) score(n *Node, r *Request, v *Verdict, against int, hasImage bool) {
+	if n.DiskPressure != "" && !r.IgnoreDiskPressure && v.Problem == "" {
+		v.Problem = "disk reserve" // so that other nodes come first
+	}
 	v.Load = load(n.Allocated.Add(r.Resources), v.Limit)
 	v.Score = p.Weights.apply(p.parts(n, r, v, against, hasImage))
 	if n.Failures.Count >= p.MaxFailures {

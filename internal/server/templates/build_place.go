@@ -188,13 +188,13 @@ func (b *Builds) pullsAhead(own assignment) (count int, bytes int64) {
 }
 
 // awaitRoom has a node evict images for a build's pull. If that is not enough, it waits for the earlier pulls, and then lets the build try.
-func (bd *builder) awaitRoom(ctx context.Context, node types.NodeID, id string) error {
+func (bd *builder) awaitRoom(ctx context.Context, node types.NodeID, id string, p types.Project) error {
 	own := bd.Builds.get(id).assigned
 	for told := false; own.diskBytes > 0; told = true {
 		ahead, bytes := bd.Builds.pullsAhead(own)
 		fits, err := bd.MakeRoom(ctx, node, bytes+own.diskBytes, ahead < maxEvicting)
 		switch {
-		case ahead == 0 && errors.Is(err, errdefs.ErrExhausted):
+		case ahead == 0 && errors.Is(err, errdefs.ErrExhausted) && !bd.cluster.Nodes.AdmitsToReserve(node, p):
 			return err
 		case fits || ahead == 0:
 			return nil

@@ -44,7 +44,7 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 	t.message.Egress = wire.EgressToWire(ceiling.Narrow(wire.EgressFromWire(t.message.GetEgress())))
 	node, err := bd.place(ctx, &t)
 	if err == nil {
-		err = bd.awaitRoom(ctx, node, t.build)
+		err = bd.awaitRoom(ctx, node, t.build, t.project())
 	}
 	if err != nil {
 		return err
@@ -57,6 +57,8 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 	}
 	return bd.send(ctx, node, t.message)
 }
+
+func (t *task) project() types.Project { return types.ParseProject(t.message.GetCache()) }
 
 // sendBase has a node fetch the base image of a build, if it lacks it.
 func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) error {
@@ -72,7 +74,7 @@ func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) erro
 	if len(all) > 0 {
 		owner = all[len(all)-1].ID
 	}
-	return bd.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: digest, TemplateId: string(owner)})
+	return bd.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: digest, TemplateId: string(owner), Project: t.project().String()})
 }
 
 // send starts a build on a node and records the node.
@@ -201,7 +203,7 @@ func (bd *builder) sendFiles(ctx context.Context, node types.NodeID, t task) err
 	}
 	bd.Builds.log(t.build, "files")
 	for _, hash := range t.files {
-		if err := bd.sendFile(ctx, node, hash); err != nil {
+		if err := bd.sendFile(ctx, node, t.project(), hash); err != nil {
 			return fmt.Errorf("send files %s to node %s: %w", hash, node, err)
 		}
 	}
@@ -217,7 +219,7 @@ const (
 	fileVerifyTimeout = 10 * time.Minute
 )
 
-func (bd *builder) sendFile(ctx context.Context, node types.NodeID, hash string) error {
+func (bd *builder) sendFile(ctx context.Context, node types.NodeID, p types.Project, hash string) error {
 	f, err := os.Open(bd.uploads.files.Path(hash))
 	if err != nil {
 		return err
@@ -229,7 +231,7 @@ func (bd *builder) sendFile(ctx context.Context, node types.NodeID, hash string)
 	}
 	for range maxFileTries {
 		var alone bool
-		alone, err = bd.sendFrom(ctx, node, hash, io.NewSectionReader(f, 0, info.Size()))
+		alone, err = bd.sendFrom(ctx, node, p, hash, io.NewSectionReader(f, 0, info.Size()))
 		// Chunks from two builds may have corrupted the file. The node then discards it, and the retry sends all of it.
 		mixed := errors.Is(err, errdefs.ErrInvalid) && !alone
 		if !errors.Is(err, errdefs.ErrConflict) && !mixed || ctx.Err() != nil {
@@ -241,7 +243,7 @@ func (bd *builder) sendFile(ctx context.Context, node types.NodeID, hash string)
 }
 
 // sendFrom sends the part of a file that the node lacks, and reports whether it started from the beginning.
-func (bd *builder) sendFrom(ctx context.Context, node types.NodeID, hash string, f *io.SectionReader) (alone bool, err error) {
+func (bd *builder) sendFrom(ctx context.Context, node types.NodeID, p types.Project, hash string, f *io.SectionReader) (alone bool, err error) {
 	there, err := bd.putFile(ctx, node, &agentv1.PutFileRequest{Hash: hash})
 	if err != nil || there.GetComplete() {
 		return true, err
@@ -254,7 +256,7 @@ func (bd *builder) sendFrom(ctx context.Context, node types.NodeID, hash string,
 			return alone, err
 		}
 		last := at+int64(n) >= f.Size()
-		_, err = bd.putFile(ctx, node, &agentv1.PutFileRequest{Hash: hash, Offset: at, Data: part[:n], Complete: last})
+		_, err = bd.putFile(ctx, node, &agentv1.PutFileRequest{Hash: hash, Offset: at, Data: part[:n], Complete: last, Project: p.String()})
 		if err != nil || last {
 			return alone, err
 		}

@@ -1,0 +1,84 @@
+package volume
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
+	"github.com/cloister-dev/cloister/internal/lib/sparse"
+)
+
+// entryBytes is the space that an empty file or directory is charged.
+const entryBytes = 4 << 10
+
+// chargeOwner returns a context whose writes are admitted for a volume's project.
+func (k *Manager) chargeOwner(ctx context.Context, id types.VolumeID) (inner context.Context, done func()) {
+	var label []byte
+	if id.Valid() {
+		label, _ = os.ReadFile(k.labelFile(id)) // missing for volumes from before 0.3
+	}
+	project, _, _ := strings.Cut(string(label), "/")
+	return k.cfg.Charge(ctx, project)
+}
+
+// onNodeDisk reports whether a path takes space from the node. The files of a volume with a size or on a storage server do not.
+func (k *Manager) onNodeDisk(path string) bool {
+	var own, other unix.Stat_t
+	return unix.Stat(k.cfg.Dir, &own) == nil && unix.Stat(path, &other) == nil && own.Dev == other.Dev
+}
+
+// admitted runs a file request, and stops an upload that would use the node's reserve.
+func (k *Manager) admitted(id types.VolumeID, q *request, do func(*request) error) error {
+	if q.r.Method != http.MethodPut && q.r.Method != http.MethodPost || !k.onNodeDisk(q.root.Name()) {
+		return do(q)
+	}
+	ctx, done := k.chargeOwner(q.r.Context(), id)
+	defer done()
+	body := &chargedBody{ReadCloser: q.r.Body, claim: diskclaim.From(ctx)}
+	if err := body.claim.Use(entryBytes); err != nil {
+		return err
+	}
+	q.r.Body = body
+	if err := do(q); body.refusal == nil {
+		return err
+	}
+	return body.refusal // the request may have mistaken it for a broken stream
+}
+
+// chargedBody is admitted as it arrives. Reserving its declared length would let a stalled client block the disk.
+type chargedBody struct {
+	io.ReadCloser
+
+	claim   diskclaim.Claim
+	refusal error
+}
+
+func (b *chargedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.refusal == nil {
+		b.refusal = b.claim.Use(int64(n))
+	}
+	if b.refusal != nil {
+		return 0, b.refusal
+	}
+	return n, err
+}
+
+// admitClone reserves the space for a copy of a volume's files from one directory to another, and returns it.
+func (k *Manager) admitClone(ctx context.Context, from types.VolumeID, source, target string) (bytes int64, err error) {
+	if !k.onNodeDisk(target) {
+		return 0, nil
+	}
+	if !k.onNodeDisk(source) || sparse.ProbeReflink(k.cfg.Dir, stagingPrefix) != nil {
+		if bytes, err = k.measure(ctx, from); err != nil {
+			return 0, err
+		}
+	}
+	return bytes, diskclaim.From(ctx).Reserve(bytes)
+}
