@@ -93,7 +93,7 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 	}
 }
 
-func TestFullMemoryPausesTheLargest(t *testing.T) {
+func TestFullMemoryPausesTheCause(t *testing.T) {
 	t.Parallel()
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {

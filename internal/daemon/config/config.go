@@ -119,7 +119,7 @@ type Config struct {
 	KernelDir           string        `name:"kernel-dir" help:"directory whose boot and lib/modules contain the guest kernel for the qemu engine; / uses the host's kernel packages"`
 	MaxSandboxes        int           `name:"max-sandboxes" help:"maximum number of sandboxes on this node, including warm ones"`
 	ReservedMemory      Size          `name:"reserved-memory" common:"yes" help:"host memory that is never available to sandboxes"`
-	ReservedDisk        Size          `name:"reserved-disk" help:"minimum free disk space; below it, the node accepts no new sandboxes and freezes those that keep writing"`
+	ReservedDisk        Size          `name:"reserved-disk" help:"minimum free disk space; the project that reaches it gets no new sandboxes, snapshots or uploads, and its writers are frozen; other projects may use part of it"`
 
 	AllowInsecureSandboxes bool `name:"allow-insecure-sandboxes" help:"for old clients that send no access token: POST /sandboxes without secure: true creates a sandbox in which anyone who knows its ID can run commands, as in version 0.1 (roles with a server only)"`
 

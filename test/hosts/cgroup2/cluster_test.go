@@ -21,7 +21,7 @@ func TestChaosOnV2(t *testing.T) { runLabTest(t, "test/chaos", "TestChaos") }
 
 func TestFullDiskOnV2(t *testing.T) { runLabTest(t, "test/hosts", "TestFullDiskFreezesTheWriter") }
 
-func TestFullMemoryOnV2(t *testing.T) { runLabTest(t, "test/hosts", "TestFullMemoryPausesTheLargest") }
+func TestFullMemoryOnV2(t *testing.T) { runLabTest(t, "test/hosts", "TestFullMemoryPausesTheCause") }
 
 // runLabTest runs a test of real daemons in a VM with cgroup v2. programs are those that the test would compile.
 func runLabTest(t *testing.T, pkg, test string, programs ...string) {
