@@ -7,8 +7,8 @@
 // protected from code in the same sandbox, because the sandbox is the security boundary. It still limits the size of requests.
 //
 // A Server is safe for concurrent use. Settings are replaced atomically and read without a lock. The reaper's mutex is held while forking
-// and reaping, so that no exit is lost, and no other lock is taken under it. Each output of a process has one goroutine. Subscribers have
-// bounded queues, and a full queue blocks the process. An idle agent does no periodic work.
+// and reaping, so that no exit is lost, and no other lock is taken under it. Each output of a process has one goroutine. A subscriber that
+// falls behind blocks the process. The mutexes of calls and processes are taken before that of a hub. An idle agent does no periodic work.
 //
 // Downloads use gzip only for a client that prefers it, and never for ranges or empty files. Most HTTP libraries accept gzip by default,
 // but it costs the sandbox's CPU and is slower than sendfile.

@@ -1,141 +1,143 @@
 package guest
 
 import (
-	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 const (
-	// subscriberQueue is how many output events wait for one subscriber. A full queue blocks the process, as a full pipe would.
-	subscriberQueue = 8
+	// recentOutput is how many bytes a process retains for later readers, in addition to what its subscribers have not received.
+	recentOutput = 256 << 10
+	// subscriberQueue is how many bytes wait for one subscriber. A full queue blocks the process, as a full pipe would.
+	subscriberQueue = 256 << 10
 	// stallLimit is how long a subscriber with a full queue may block another one.
 	stallLimit = 5 * time.Second
-	// stallRecheck is how often a stalled subscriber is checked after that.
+	// stallRecheck is how often a stalled subscriber is checked.
 	stallRecheck = 500 * time.Millisecond
+	// fromNow is the offset of a subscriber that wants no earlier output.
+	fromNow = math.MaxInt64
 )
 
-// subscriber receives the events of a process from the time it subscribes.
-type subscriber struct {
-	// events is closed after the end event. If the queue is full then, the end event is in last instead.
-	events chan *process.ProcessEvent
-	last   *process.ProcessEvent
-	gone   <-chan struct{}
-	// dropped is closed when the hub drops the subscriber because it blocks another one.
-	dropped chan struct{}
-}
-
-// hub sends the events of one process to its subscribers. Without subscribers, output is dropped and the process keeps running.
+// hub retains the output of one process for its subscribers. Without subscribers, old output is dropped and the process keeps running.
 type hub struct {
-	mu     sync.Mutex
-	subs   []*subscriber // replaced, never changed in place
-	closed bool
+	pid int
+
+	mu      sync.Mutex
+	log     outputLog
+	expired bool                  // no output is retained for later readers
+	end     *process.ProcessEvent // nil until the output is complete
+	subs    []*subscriber
+	changed chan struct{} // closed by the next change; nil if nobody waits
 }
 
-// subscribe returns nil if the process has exited. The subscription ends with ctx.
-func (h *hub) subscribe(ctx context.Context) *subscriber {
+// subscribe returns a subscriber at the retained offset that is nearest to the given one.
+func (h *hub) subscribe(offset int64, resumable bool) *subscriber {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.closed {
-		return nil
-	}
-	s := &subscriber{events: make(chan *process.ProcessEvent, subscriberQueue), gone: ctx.Done(), dropped: make(chan struct{})}
-	h.subs = append(slices.Clip(h.subs), s)
+	at := min(max(offset, h.log.start), h.log.end)
+	s := &subscriber{hub: h, resumable: resumable, first: at, missed: max(at-offset, 0), next: at, acked: at}
+	h.subs = append(h.subs, s)
 	return s
 }
 
-func (h *hub) unsubscribe(s *subscriber) {
+// publish adds output. It first waits until every subscriber has room.
+func (h *hub) publish(kind outputKind, data []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if i := slices.Index(h.subs, s); i >= 0 {
-		h.subs = slices.Delete(slices.Clone(h.subs), i, i+1)
-	}
-}
-
-// idle reports whether there are no subscribers.
-func (h *hub) idle() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.subs) == 0
-}
-
-func (h *hub) publish(e *process.ProcessEvent) {
-	h.mu.Lock()
-	subs := h.subs
-	h.mu.Unlock()
-	var full []*subscriber
-	for _, s := range subs {
-		if !s.offer(e) {
-			full = append(full, s)
+	for since := time.Now(); slices.ContainsFunc(h.subs, (*subscriber).full); h.trim() {
+		changed := h.watch()
+		h.mu.Unlock()
+		select {
+		case <-changed:
+		case <-time.After(stallRecheck):
+		}
+		h.mu.Lock()
+		if time.Since(since) >= stallLimit {
+			h.dropBlocking()
 		}
 	}
-	deadline := time.Now().Add(stallLimit)
-	for _, s := range full {
-		h.await(s, e, deadline)
-	}
+	h.log.append(kind, data)
+	h.trim()
+	h.notify()
 }
 
-// await sends an event to a subscriber whose queue is full. After the deadline, it drops the subscriber as soon as another one waits.
-func (h *hub) await(s *subscriber, e *process.ProcessEvent, deadline time.Time) {
-	if s.offer(e) {
+// dropBlocking drops the stalled subscribers if another one has read all its output. The caller holds mu.
+func (h *hub) dropBlocking() {
+	if !slices.ContainsFunc(h.subs, func(s *subscriber) bool { return s.left.IsZero() && s.next == h.log.end && !s.full() }) {
 		return
 	}
-	timer := time.NewTimer(time.Until(deadline))
-	defer timer.Stop()
-	for {
-		select {
-		case s.events <- e:
-			return
-		case <-s.gone:
-			return
-		case <-s.dropped:
-			return
-		case <-timer.C:
-			h.dropIfBlocking(s)
-			timer.Reset(stallRecheck)
+	for _, s := range h.subs {
+		if s.full() {
+			s.err = errStalled
 		}
 	}
 }
 
-// dropIfBlocking drops a stalled subscriber if another one has read all its events.
-func (h *hub) dropIfBlocking(stalled *subscriber) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	i := slices.Index(h.subs, stalled)
-	if i >= 0 && slices.ContainsFunc(h.subs, func(s *subscriber) bool { return s != stalled && len(s.events) == 0 }) {
-		h.subs = slices.Delete(slices.Clone(h.subs), i, i+1)
-		close(stalled.dropped)
+// trim drops the subscribers that are gone, and the output that nobody needs. The caller holds mu.
+func (h *hub) trim() {
+	h.subs = slices.DeleteFunc(h.subs, func(s *subscriber) bool {
+		return s.err != nil || !s.left.IsZero() && time.Since(s.left) > resume.Timeout
+	})
+	needed := h.log.end
+	for _, s := range h.subs {
+		needed = min(needed, s.acked)
 	}
+	if !h.expired {
+		needed -= recentOutput
+	}
+	h.log.dropBefore(needed)
 }
 
 // close publishes the last event without blocking. publish must not run concurrently or afterwards.
 func (h *hub) close(end *process.ProcessEvent) {
 	h.mu.Lock()
-	subs := h.subs
-	h.closed, h.subs = true, nil
-	h.mu.Unlock()
-	for _, s := range subs {
-		if !s.offer(end) {
-			s.last = end
-		}
-		close(s.events)
-	}
+	defer h.mu.Unlock()
+	h.end = end
+	h.notify()
 }
 
-// offer queues an event if there is space for it. A dropped subscriber gets no further event, so that its output has no gap.
-func (s *subscriber) offer(e *process.ProcessEvent) bool {
-	select {
-	case <-s.dropped:
-		return false
-	default:
+// retainAfter limits the output of an exited process, given the bytes that newer ones retain. It returns the bytes that it still retains.
+func (h *hub) retainAfter(newer int64) int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.log.start == h.log.end {
+		return 0
 	}
-	select {
-	case s.events <- e:
-		return true
-	default:
-		return false
+	if newer >= unconfirmedOutput { // a client that exits does not confirm the end
+		h.subs = slices.DeleteFunc(h.subs, func(s *subscriber) bool { return s.reader == nil && s.next > h.log.end })
+	}
+	h.expired = h.expired || newer >= endedOutput
+	h.trim()
+	return h.log.end - h.log.start
+}
+
+// reset drops a clone's output so far. The clients of its subscribers are connected to the source.
+func (h *hub) reset() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, s := range h.subs {
+		s.next, s.acked = h.log.end, h.log.end
+	}
+	h.log.dropBefore(h.log.end)
+	h.notify()
+}
+
+// watch returns a channel that the next notify closes. The callers of both hold mu.
+func (h *hub) watch() <-chan struct{} {
+	if h.changed == nil {
+		h.changed = make(chan struct{})
+	}
+	return h.changed
+}
+
+func (h *hub) notify() {
+	if h.changed != nil {
+		close(h.changed)
+		h.changed = nil
 	}
 }

@@ -1,7 +1,13 @@
 package guest
 
 import (
+	"bytes"
 	"context"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,103 +15,173 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
-// A subscriber that does not read applies backpressure, so memory use stays bounded. Publishing resumes when it unsubscribes.
-func TestSlowSubscriber(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var h hub
-		ctx, leave := context.WithCancel(t.Context())
-		slow, fast := h.subscribe(ctx), h.subscribe(t.Context())
-		published := 0
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			for range 100 {
-				h.publish(kindStdout.event([]byte("x")))
-				published++
-			}
-			h.close(&process.ProcessEvent{})
-		}()
-		received := make(chan int, 1)
-		go func() {
-			n := 0
-			for range fast.events {
-				n++
-			}
-			received <- n
-		}()
-		synctest.Wait()
-		if published != subscriberQueue || len(slow.events) != subscriberQueue {
-			t.Errorf("%d events were published to a subscriber that never reads, %d are queued", published, len(slow.events))
+const floodBytes = 2 * resume.Window
+
+// flood publishes n bytes and an end event in the background.
+func flood(h *hub, n int) {
+	go func() {
+		for range n / outputChunk {
+			h.publish(kindStdout, make([]byte, outputChunk))
 		}
-		leave()
-		h.unsubscribe(slow)
-		<-done
-		if n := <-received; n != 101 {
-			t.Errorf("the other subscriber received %d events, want 101", n)
-		}
-		if h.subscribe(t.Context()) != nil {
-			t.Error("subscribing to an exited process succeeded")
-		}
-	})
+		h.close((&proc{}).endEvent())
+	}()
 }
 
-// TestStalledSubscriber checks that a subscriber may stall for any time, unless another one waits for output.
+func published(h *hub) int64 {
+	synctest.Wait()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.log.end
+}
+
+// drain reads and acknowledges a subscriber's events.
+func drain(ctx context.Context, s *subscriber) (*result, error) {
+	r := &result{}
+	return r, eventStream{http.Header{}, func(e *process.ProcessEvent) error {
+		r.add(e)
+		s.acknowledge(fromNow)
+		return nil
+	}}.follow(ctx, s, fromNow)
+}
+
+// A subscriber may stall for any time, unless another one waits for output.
 func TestStalledSubscriber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const events = 100
-		p, service := &proc{exited: make(chan struct{})}, &processService{}
-		resume := make(chan struct{})
-		first, sub := make(chan error, 1), p.hub.subscribe(t.Context())
-		go func() {
-			first <- service.follow(t.Context(), p, sub, func(*process.ProcessEvent) error {
-				select {
-				case <-resume:
-				case <-t.Context().Done():
-				}
-				return nil
-			})
-		}()
-		go func() {
-			for range events {
-				p.hub.publish(kindStdout.event([]byte("x")))
-			}
-			p.hub.close(p.endEvent())
-		}()
-		<-time.After(10 * time.Minute)
-		second := p.hub.subscribe(t.Context())
-		if second == nil {
-			t.Fatal("the only subscriber was dropped, and its output is lost")
+		h := &hub{}
+		stalled := h.subscribe(0, false)
+		flood(h, floodBytes)
+		if <-time.After(10 * time.Minute); published(h) != subscriberQueue {
+			t.Errorf("%d bytes were published to a subscriber that never reads", published(h))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		received, ended := 0, false
-		err := service.follow(ctx, p, second, func(e *process.ProcessEvent) error {
-			received, ended = received+len(e.GetData().GetStdout()), e.GetEnd() != nil
-			return nil
-		})
-		if want := events - subscriberQueue - 1; err != nil || !ended || received != want {
-			t.Fatalf("the second subscriber received %d bytes, want %d; ended: %t, %v", received, want, ended, err)
+		if r, err := drain(ctx, h.subscribe(fromNow, false)); err != nil || r.end == nil || r.stdout.Len() != floodBytes-subscriberQueue {
+			t.Errorf("the second subscriber received %d bytes and %v: %v", r.stdout.Len(), r.end, err)
 		}
-		close(resume)
-		wantCode(t, <-first, connect.CodeAborted, "stopped reading")
+		_, err := drain(ctx, stalled)
+		wantCode(t, err, connect.CodeAborted, "stopped reading")
 	})
 }
 
-// TestStalledSubscriberDoesNotDelayTheExit has the process exit while the queue of one subscriber is full.
 func TestStalledSubscriberDoesNotDelayTheExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var h hub
-		h.subscribe(t.Context())
-		for range subscriberQueue {
-			h.publish(kindStdout.event([]byte("x")))
+		h, began := &hub{}, time.Now()
+		h.subscribe(0, false)
+		flood(h, subscriberQueue)
+		if r, err := drain(t.Context(), h.subscribe(0, false)); err != nil || r.end == nil || time.Since(began) > 0 {
+			t.Errorf("the other subscriber got %v after %s: %v", r.end, time.Since(began), err)
 		}
-		other := h.subscribe(t.Context())
-		go h.close(&process.ProcessEvent{})
-		synctest.Wait()
-		if len(other.events) != 1 {
-			t.Error("the other subscriber did not get the exit")
+	})
+}
+
+// The process waits for a disconnected subscriber. One that returns too late is told of the gap.
+func TestDisconnectedSubscriber(t *testing.T) {
+	for _, away := range []time.Duration{resume.Timeout - time.Second, resume.Timeout + time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &hub{}
+			s := h.subscribe(0, true)
+			first, err := s.attach(0)
+			must(t, err)
+			first.close()
+			if flood(h, floodBytes); published(h) != resume.Window {
+				t.Errorf("%d bytes were published", published(h))
+			}
+			<-time.After(away)
+			if r, err := drain(t.Context(), s); away > resume.Timeout {
+				wantCode(t, err, connect.CodeDataLoss, strconv.Itoa(floodBytes-recentOutput)+" bytes")
+			} else if err != nil || r.stdout.Len() != floodBytes {
+				t.Errorf("received %d bytes: %v", r.stdout.Len(), err)
+			}
+		})
+	}
+}
+
+func TestOutputLogMatchesItsInput(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	var l outputLog
+	var all []byte // the parity of each byte is its kind
+	for i := range 2000 {
+		value := byte(2*i + random.IntN(2))
+		data := bytes.Repeat([]byte{value}, 1+random.IntN(1<<random.IntN(16)))
+		l.append(outputKind(value%2), data)
+		all = append(all, data...)
+		l.dropBefore(l.end - recentOutput)
+		offset := l.end - 1 - random.Int64N(min(l.end, recentOutput))
+		kind, got := l.at(offset)
+		if !bytes.HasPrefix(all[offset:], got) || slices.ContainsFunc(got, func(b byte) bool { return outputKind(b%2) != kind }) || len(got) == 0 {
+			t.Fatalf("step %d: wrong output at %d", i, offset)
+		}
+	}
+	if l.end-l.start > recentOutput+outputChunk {
+		t.Errorf("%d bytes are retained", l.end-l.start)
+	}
+}
+
+func (a *agent) readFrom(t *testing.T, pid uint32, offset string) (r result, dropped int) {
+	t.Helper()
+	ctx, call := connect.NewClientContext(t.Context())
+	call.RequestHeader().Set(resume.OffsetHeader, offset)
+	stream, err := a.proc.Connect(ctx, &process.ConnectRequest{Process: byPID(pid)})
+	must(t, err)
+	defer func() { _ = stream.Close() }()
+	for stream.Receive() {
+		r.add(stream.Msg().GetEvent())
+	}
+	must(t, stream.Err())
+	dropped, _ = strconv.Atoi(stream.ResponseHeader().Get(resume.DroppedHeader))
+	return r, dropped
+}
+
+func TestConnectFromAnOffset(t *testing.T) {
+	a := newAgent(t)
+	short := a.start(t.Context(), t, bash("echo abcdef; exit 4")).wait()
+	if r, dropped := a.readFrom(t, short.pid, "2"); r.stdout.String() != "cdef\n" || r.end.GetExitCode() != 4 || dropped != 0 {
+		t.Errorf("got %q, %v, with %d bytes dropped", r.stdout.String(), r.end, dropped)
+	}
+	for range endedOutput / recentOutput {
+		long := a.start(t.Context(), t, bash("seq 100000")).wait()
+		if r, dropped := a.readFrom(t, long.pid, "0"); dropped == 0 || r.stdout.Len() < recentOutput || r.stdout.String() != long.stdout.String()[dropped:] {
+			t.Errorf("got %d bytes, with %d dropped", r.stdout.Len(), dropped)
+		}
+	}
+	if r, dropped := a.readFrom(t, short.pid, "0"); r.stdout.Len() != 0 || r.end.GetExitCode() != 4 || dropped != 7 {
+		t.Errorf("after newer output: got %q, %v, with %d bytes dropped", r.stdout.String(), r.end, dropped)
+	}
+}
+
+func TestCloneHasNoEarlierOutput(t *testing.T) {
+	a := newAgent(t)
+	a.initialize(t, `{"sandboxId":"source"}`)
+	s := a.start(t.Context(), t, bash("echo secret; until [ -e go ]; do sleep 0.01; done; echo later"))
+	s.until(func() bool { return strings.Contains(s.stdout.String(), "secret") })
+	a.initialize(t, `{"sandboxId":"clone"}`)
+	a.run(t, "touch go")
+	if r, _ := a.readFrom(t, s.pid, "0"); r.stdout.String() != "later\n" {
+		t.Errorf("the clone has %q", r.stdout.String())
+	}
+}
+
+// A call that has been forgotten must not pass for one that never arrived.
+func TestCallsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table calls
+		table.reset()
+		_, _ = table.once(t.Context(), "stream", func(context.Context) (any, error) { return (&hub{}).subscribe(0, true), nil })
+		sent := map[string]time.Time{}
+		for i := range 3 * maxRetained {
+			sent[strconv.Itoa(i)] = <-time.After(time.Millisecond)
+			_, _ = table.once(t.Context(), strconv.Itoa(i), func(context.Context) (any, error) { return i, nil })
+		}
+		for id, at := range sent {
+			if table.find(id) == nil && table.remembers(at) {
+				t.Fatalf("call %s could run twice", id)
+			}
+		}
+		if len(table.byID) > maxRetained || table.find("stream") == nil || !table.remembers(time.Now()) {
+			t.Errorf("%d calls; the open stream is %v", len(table.byID), table.find("stream"))
 		}
 	})
 }

@@ -46,6 +46,8 @@ type initRequest struct {
 	OwnHome bool `json:"ownHome"`
 	// Warm means that the sandbox waits in a warm pool.
 	Warm bool `json:"warm"`
+	// KeepStreams means that only maintenance has interrupted the sandbox. Otherwise its earlier calls cannot be continued.
+	KeepStreams bool `json:"keepStreams"`
 	// Services are shell commands that start the services of a sandbox that has booted.
 	Services []string `json:"services"`
 }
@@ -77,6 +79,9 @@ func (s *Server) postInit(w http.ResponseWriter, r *http.Request) {
 	if before != "" && req.SandboxID != "" && req.SandboxID != before {
 		s.resetHistory()
 	}
+	if !req.KeepStreams && s.cfg.Identity.ID == "" { // a VM gets only the time
+		s.calls.reset()
+	}
 	s.configureSystem(r, &req)
 	if len(req.Services) > 0 && !s.servicesStarted.Swap(true) {
 		s.startServices(r.Context(), req.Services)
@@ -88,7 +93,7 @@ func (s *Server) postInit(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// resetHistory drops the logs and process exits of the sandbox that this one was cloned from, which may belong to another user. Running
+// resetHistory drops the logs, output and exits of the sandbox that this one was cloned from, which may belong to another user. Running
 // processes are not affected.
 func (s *Server) resetHistory() {
 	s.ring.clear()

@@ -1,7 +1,6 @@
 package guest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +34,7 @@ type proc struct {
 	pid    int
 	tag    *string
 	config *process.ProcessConfig
-	hub    hub
+	hub    *hub
 
 	stdin   *input   // nil if standard input is /dev/null
 	tty     *os.File // nil unless the process has a terminal
@@ -57,7 +56,7 @@ type proc struct {
 }
 
 // outputKind identifies an output stream.
-type outputKind int
+type outputKind uint8
 
 const (
 	kindStdout outputKind = iota
@@ -76,10 +75,6 @@ func (k outputKind) event(data []byte) *process.ProcessEvent {
 		d.Output = &process.ProcessEvent_DataEvent_Pty{Pty: data}
 	}
 	return &process.ProcessEvent{Event: &process.ProcessEvent_Data{Data: d}}
-}
-
-func (p *proc) startEvent() *process.ProcessEvent {
-	return &process.ProcessEvent{Event: &process.ProcessEvent_Start{Start: &process.ProcessEvent_StartEvent{Pid: uint32(p.pid)}}} //nolint:gosec // A pid is positive.
 }
 
 // endEvent may be called once exited is closed.
@@ -170,8 +165,8 @@ func (p *proc) copyOut(i int) {
 	buf := make([]byte, outputChunk)
 	for {
 		n, err := f.Read(buf)
-		if n > 0 && !p.hub.idle() {
-			p.hub.publish(kind.event(bytes.Clone(buf[:n])))
+		if n > 0 {
+			p.hub.publish(kind, buf[:n])
 		}
 		if err != nil {
 			return // EOF, a terminal without processes, or the deadline

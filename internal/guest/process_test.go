@@ -432,7 +432,7 @@ func TestRetainedExitsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		procs := newProcesses(newReaper(false), New(Config{}).log)
 		for pid := range maxRetained + 10 {
-			p := &proc{pid: pid + 1, config: &process.ProcessConfig{}}
+			p := &proc{pid: pid + 1, hub: &hub{}, config: &process.ProcessConfig{}}
 			procs.live[p] = struct{}{}
 			procs.finished(p)
 		}

@@ -11,12 +11,17 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/guest/pty"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
 const (
-	// retention is how long clients can still get the exit of a process.
-	retention = 30 * time.Second
+	// retention is how long clients can still get the exit and the recent output of a process.
+	retention = 5 * time.Minute
+	// endedOutput limits the recent output of all exited processes together, in bytes.
+	endedOutput = 1 << 20
+	// unconfirmedOutput is the same for output that has been sent completely, but may not have arrived.
+	unconfirmedOutput = 8 << 20
 	// maxRetained limits the number of retained exits.
 	maxRetained = 1024
 )
@@ -35,14 +40,14 @@ func newProcesses(r *reaper, log *slog.Logger) *processes {
 	return &processes{reaper: r, log: log, live: map[*proc]struct{}{}}
 }
 
-// start runs c and subscribes to all of its output. If ctx has a deadline, the process is killed then. Canceling ctx, as a client's
-// disconnect does, ends only the subscription.
-func (t *processes) start(ctx context.Context, c *command) (*proc, *subscriber, error) {
+// start runs c and subscribes to all of its output. If ctx has a deadline, the process is killed then. Canceling ctx has no effect.
+func (t *processes) start(ctx context.Context, c *command) (*subscriber, error) {
 	p, err := spawn(t.reaper, c)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	sub := p.hub.subscribe(ctx)
+	p.hub = &hub{pid: p.pid}
+	sub := p.hub.subscribe(0, attemptOf(ctx) != nil)
 	if deadline, ok := ctx.Deadline(); ok {
 		p.timeout = time.AfterFunc(time.Until(deadline), func() { _ = p.kill(t.reaper) }) // there is no caller to report an error to
 	}
@@ -52,7 +57,7 @@ func (t *processes) start(ctx context.Context, c *command) (*proc, *subscriber, 
 	t.log.LogAttrs(ctx, slog.LevelInfo, "process started", slog.Int("pid", p.pid), slog.String("cmd", c.config.GetCmd()),
 		slog.String("args", strings.Join(c.config.GetArgs(), " ")), slog.String("user", c.account.name), slog.String("cwd", c.dir))
 	go p.pump(t.finished)
-	return p, sub, nil
+	return sub, nil
 }
 
 // finished moves a process from live to ended.
@@ -61,7 +66,11 @@ func (t *processes) finished(p *proc) {
 	t.mu.Lock()
 	delete(t.live, p)
 	t.prune(p.endedAt)
-	t.ended = append(t.ended, p)
+	t.ended = append(t.ended, &proc{pid: p.pid, tag: p.tag, hub: p.hub, endedAt: p.endedAt}) // without its arguments and variables
+	var newer int64
+	for _, ended := range slices.Backward(t.ended) {
+		newer += ended.hub.retainAfter(newer)
+	}
 	t.mu.Unlock()
 	end := p.endEvent().GetEnd()
 	t.log.LogAttrs(context.Background(), slog.LevelInfo, "process ended", slog.Int("pid", p.pid), slog.String("cmd", p.config.GetCmd()),
@@ -74,14 +83,20 @@ func (t *processes) prune(now time.Time) {
 	for n < len(t.ended) && now.Sub(t.ended[n].endedAt) > retention {
 		n++
 	}
+	for _, p := range t.ended[:n] {
+		p.hub.retainAfter(unconfirmedOutput)
+	}
 	t.ended = slices.Delete(t.ended, 0, n)
 }
 
-// clearEnded drops every retained exit.
+// clearEnded drops every retained exit, and the output so far of the running processes.
 func (t *processes) clearEnded() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = nil
+	for p := range t.live {
+		p.hub.reset()
+	}
 }
 
 // find returns the selected running process, or nil. With wantEnded it also searches the retained exits.
@@ -131,6 +146,10 @@ func (t *processes) killAll() {
 func (t *processes) signal(p *proc, sig syscall.Signal) error {
 	if sig == syscall.SIGKILL {
 		return p.kill(t.reaper)
+	}
+	if sig == syscall.SIGHUP && p.tty != nil {
+		pty.HangUp(p.tty, p.pid, p.exited)
+		return nil
 	}
 	_, err := t.reaper.signal(p.pid, sig)
 	return err

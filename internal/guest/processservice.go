@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/guest/pty"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 const (
@@ -36,71 +37,33 @@ func (s *processService) List(context.Context, *process.ListRequest) (*process.L
 }
 
 func (s *processService) Start(ctx context.Context, req *process.StartRequest, stream *connect.ServerStream[process.StartResponse]) error {
-	c, err := s.command(ctx, req)
-	if err != nil {
-		return err
-	}
-	p, sub, err := s.procs.start(ctx, c)
-	if err != nil {
-		return connect.NewError(startCode(err), err)
-	}
-	return s.follow(ctx, p, sub, func(e *process.ProcessEvent) error {
-		return stream.Send(&process.StartResponse{Event: e})
+	out := eventStream{stream.ResponseHeader(), func(e *process.ProcessEvent) error { return stream.Send(&process.StartResponse{Event: e}) }}
+	return s.stream(ctx, out, func(ctx context.Context) (*subscriber, error) {
+		c, err := s.command(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		sub, err := s.procs.start(ctx, c)
+		if err != nil {
+			return nil, connect.NewError(startCode(err), err)
+		}
+		return sub, nil
 	})
 }
 
 func (s *processService) Connect(ctx context.Context, req *process.ConnectRequest, stream *connect.ServerStream[process.ConnectResponse]) error {
-	p := s.procs.find(req.GetProcess(), true)
-	if p == nil {
-		return noProcess(req.GetProcess())
-	}
-	return s.follow(ctx, p, p.hub.subscribe(ctx), func(e *process.ProcessEvent) error {
-		return stream.Send(&process.ConnectResponse{Event: e})
+	out := eventStream{stream.ResponseHeader(), func(e *process.ProcessEvent) error { return stream.Send(&process.ConnectResponse{Event: e}) }}
+	return s.stream(ctx, out, func(ctx context.Context) (*subscriber, error) {
+		offset, err := parseOffset(rpcHeader(ctx, resume.OffsetHeader))
+		if err != nil {
+			return nil, err
+		}
+		p := s.procs.find(req.GetProcess(), true)
+		if p == nil {
+			return nil, noProcess(req.GetProcess())
+		}
+		return p.hub.subscribe(offset, attemptOf(ctx) != nil), nil
 	})
-}
-
-// follow sends the start event of p, and then its other events until it exits or ctx is done. sub is nil if the process has already exited.
-func (s *processService) follow(ctx context.Context, p *proc, sub *subscriber, send func(*process.ProcessEvent) error) error {
-	if err := send(p.startEvent()); err != nil {
-		return err
-	}
-	if sub == nil {
-		<-p.exited
-		return send(p.endEvent())
-	}
-	defer p.hub.unsubscribe(sub)
-	interval := keepalive(rpcHeader(ctx, keepaliveHeader))
-	silence := time.NewTimer(interval)
-	defer silence.Stop()
-	for {
-		var e *process.ProcessEvent
-		select {
-		case next, open := <-sub.events:
-			if !open {
-				return sendLast(sub, send)
-			}
-			e = next
-		case <-sub.dropped:
-			return connect.NewError(connect.CodeAborted,
-				fmt.Errorf("this client stopped reading the output of process %d while another client was waiting for it: connect to the process again", p.pid))
-		case <-silence.C:
-			e = &process.ProcessEvent{Event: &process.ProcessEvent_Keepalive{Keepalive: &process.ProcessEvent_KeepAlive{}}}
-		case <-ctx.Done():
-			return endOfStream(ctx)
-		}
-		if err := send(e); err != nil {
-			return err
-		}
-		silence.Reset(interval)
-	}
-}
-
-// sendLast sends the end event that did not fit into the subscriber's queue.
-func sendLast(sub *subscriber, send func(*process.ProcessEvent) error) error {
-	if sub.last == nil {
-		return nil
-	}
-	return send(sub.last)
 }
 
 // endOfStream converts the error of a stream's context into a Connect error.
@@ -301,10 +264,12 @@ func (s *processService) SendSignal(_ context.Context, req *process.SendSignalRe
 		sig = syscall.SIGTERM
 	case process.Signal_SIGNAL_SIGKILL:
 		sig = syscall.SIGKILL
+	case process.Signal_SIGNAL_SIGHUP:
+		sig = syscall.SIGHUP
 	case process.Signal_SIGNAL_UNSPECIFIED:
 	}
 	if sig == 0 {
-		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("signal %s: only SIGTERM and SIGKILL can be sent", req.GetSignal()))
+		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("signal %s: only SIGHUP, SIGTERM and SIGKILL can be sent", req.GetSignal()))
 	}
 	if err := s.procs.signal(p, sig); err != nil {
 		return nil, connect.NewError(connect.CodeInternal, fmt.Errorf("send %s to process %d: %w", sig, p.pid, err))

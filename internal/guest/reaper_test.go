@@ -52,17 +52,13 @@ func runAsInit(report string) {
 		all.Go(func() {
 			script := fmt.Sprintf("(true & true & exec true) & (sleep 0.0%d; true) & exit %d", i%9+1, i)
 			c := &command{path: "/bin/sh", argv: []string{"sh", "-c", script}, dir: "/", account: &account{home: "/"}, config: &process.ProcessConfig{Cmd: "sh"}}
-			_, sub, err := procs.start(context.Background(), c)
+			sub, err := procs.start(context.Background(), c)
 			if err != nil {
 				fail("start %d: %v", i, err)
 				return
 			}
-			var end *process.ProcessEvent_EndEvent
-			for e := range sub.events {
-				end = e.GetEnd()
-			}
-			if int(end.GetExitCode()) != i {
-				fail("process %d ended with %v", i, end)
+			if r, err := drain(context.Background(), sub); err != nil || int(r.end.GetExitCode()) != i {
+				fail("process %d ended with %v: %v", i, r.end, err)
 			}
 		})
 		if i%20 == 0 { // the fork call itself reaps a child whose exec fails

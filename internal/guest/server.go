@@ -64,6 +64,7 @@ type Server struct {
 	users    *users
 	reaper   *reaper
 	procs    *processes
+	calls    calls
 	watchers *watchers
 	cpu      cpuMeter
 	idle     idleReleaser
@@ -92,6 +93,7 @@ func New(cfg Config) *Server {
 		s.reaper.cgroup = cgroupfs.Find(cfg.Env)
 	}
 	s.procs = newProcesses(s.reaper, s.log)
+	s.calls.reset()
 	s.watchers = &watchers{byID: map[string]*pollWatcher{}}
 	s.handler = s.routes()
 	return s
@@ -120,6 +122,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	}()
 	defer func() {
 		s.idle.stop()
+		s.calls.reset()
 		s.procs.killAll()
 		stopReaper()
 		<-reaped
@@ -188,7 +191,9 @@ func (s *Server) routes() http.Handler {
 		connect.WithReadMaxBytes(maxMessageBytes),
 		connect.WithCompressMinBytes(neverCompress),
 	}
-	mux.Handle(limitRequest(processconnect.NewProcessHandler(&processService{s}, options...)))
+	once := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.runOnce))
+	_, processes := limitRequest(processconnect.NewProcessHandler(&processService{s}, connect.WithHandlerOptions(options...), once))
+	s.handleProcesses(mux, processes)
 	mux.Handle(limitRequest(filesystemconnect.NewFilesystemHandler(&filesystemService{s}, options...)))
 	mux.HandleFunc("GET /health", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")

@@ -1,4 +1,4 @@
-// Package pty opens and resizes terminals, for the guest agent and the SSH server. It has no state.
+// Package pty opens, resizes and hangs up terminals, for the guest agent and the SSH server. It has no state.
 package pty
 
 import (

@@ -27,19 +27,23 @@ type Signal int32
 
 const (
 	Signal_SIGNAL_UNSPECIFIED Signal = 0
-	Signal_SIGNAL_SIGKILL     Signal = 9
-	Signal_SIGNAL_SIGTERM     Signal = 15
+	// An extension. For a process with a terminal, it closes that.
+	Signal_SIGNAL_SIGHUP  Signal = 1
+	Signal_SIGNAL_SIGKILL Signal = 9
+	Signal_SIGNAL_SIGTERM Signal = 15
 )
 
 // Enum value maps for Signal.
 var (
 	Signal_name = map[int32]string{
 		0:  "SIGNAL_UNSPECIFIED",
+		1:  "SIGNAL_SIGHUP",
 		9:  "SIGNAL_SIGKILL",
 		15: "SIGNAL_SIGTERM",
 	}
 	Signal_value = map[string]int32{
 		"SIGNAL_UNSPECIFIED": 0,
+		"SIGNAL_SIGHUP":      1,
 		"SIGNAL_SIGKILL":     9,
 		"SIGNAL_SIGTERM":     15,
 	}
@@ -1801,9 +1805,10 @@ const file_envd_process_process_proto_rawDesc = "" +
 	"\x12SendSignalResponse\"G\n" +
 	"\x11CloseStdinRequest\x122\n" +
 	"\aprocess\x18\x01 \x01(\v2\x18.process.ProcessSelectorR\aprocess\"\x14\n" +
-	"\x12CloseStdinResponse*H\n" +
+	"\x12CloseStdinResponse*[\n" +
 	"\x06Signal\x12\x16\n" +
-	"\x12SIGNAL_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x12SIGNAL_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSIGNAL_SIGHUP\x10\x01\x12\x12\n" +
 	"\x0eSIGNAL_SIGKILL\x10\t\x12\x12\n" +
 	"\x0eSIGNAL_SIGTERM\x10\x0f2\x91\x04\n" +
 	"\aProcess\x123\n" +

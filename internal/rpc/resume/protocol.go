@@ -1,0 +1,77 @@
+// Package resume continues calls to the guest agent's process service after a broken connection, so that each takes effect once and each
+// byte of output arrives once. Proxies use it on behalf of the SDKs. The CLI and the API's terminals use it themselves.
+//
+// It extends the Connect protocol:
+//
+//   - The caller names a call in CallHeader. An agent that can continue calls repeats the header in its response.
+//   - Further attempts have Prefix before their path, so an older agent rejects them instead of running the call again. The agent responds
+//     with 410 if it cannot tell whether the call has run, as after a rollback.
+//   - In a stream, a mark precedes each event. It contains the offset from which to continue after that event.
+//   - The agent retains output until the caller acknowledges it at AckPath. Socket buffers can hold more than a sandbox could retain, so
+//     the process blocks when Window bytes are unacknowledged.
+//
+// The agent's side is in package guest.
+package resume
+
+import (
+	"encoding/binary"
+	"strings"
+	"time"
+)
+
+const (
+	// CallHeader contains the random ID of a call.
+	CallHeader = "Cloister-Call"
+	// AgeHeader is the time since the first attempt, in milliseconds. Without it, the agent never runs a call that it does not know.
+	AgeHeader = "Cloister-Call-Age"
+	// OffsetHeader is a number of output bytes. In a request they have been received, and in a response they precede the stream.
+	OffsetHeader = "Cloister-Offset"
+	// DroppedHeader is the number of requested bytes that the agent no longer has.
+	DroppedHeader = "Cloister-Dropped"
+
+	// Service starts the paths of the calls.
+	Service = "/process.Process/"
+	// Prefix starts the path of each request that belongs to an earlier call.
+	Prefix = "/resume"
+	// AckPath acknowledges the output up to OffsetHeader. Without that header, it gives the call up.
+	AckPath = Prefix + "/ack"
+
+	// Window is the most unacknowledged output of one stream, in bytes.
+	Window = 2 << 20
+	// Timeout is how long both sides wait for a new connection.
+	Timeout = 2 * time.Minute
+	// MaxRequest is the size of the largest request body that is buffered for another attempt.
+	MaxRequest = 1 << 20
+)
+
+// An envelope is a byte of flags, a length of four bytes, and a payload. See https://connectrpc.com/docs/protocol#streaming-rpcs.
+const (
+	prefixLen = 5
+	endFlag   = 0x02
+	markFlag  = 0x40
+	markLen   = prefixLen + 8 + 1
+)
+
+// Mark returns the envelope that precedes an event. Its payload is the offset, and a byte that is 1 for the exit of the process.
+func Mark(offset int64, exit bool) []byte {
+	mark := [markLen]byte{markFlag, 0, 0, 0, markLen - prefixLen}
+	binary.BigEndian.PutUint64(mark[prefixLen:], uint64(offset)) //nolint:gosec // not negative
+	if exit {
+		mark[markLen-1] = 1
+	}
+	return mark[:]
+}
+
+// IsStream reports whether a path is that of a call that streams the output of a process.
+func IsStream(path string) bool {
+	return strings.HasSuffix(path, Service+"Start") || strings.HasSuffix(path, Service+"Connect")
+}
+
+// Supports reports whether a POST request can be continued. That excludes StreamInput and gRPC.
+func Supports(path, contentType string) bool {
+	contentType, _, _ = strings.Cut(contentType, ";")
+	if IsStream(path) {
+		return contentType == "application/connect+json" || contentType == "application/connect+proto"
+	}
+	return strings.Contains(path, Service) && (contentType == "application/json" || contentType == "application/proto")
+}
