@@ -30,6 +30,7 @@ type exchange struct {
 	cancel    context.CancelCauseFunc
 	outcome   *outcome
 	upload    *upload // nil without a body
+	command   []byte  // the whole body of a command, otherwise nil
 
 	transport *http.Transport // set by guests.join
 	fail      *failure        // set by retry, onResponse and failed, on the request's goroutine
@@ -45,6 +46,9 @@ type exchange struct {
 
 // RoundTrip sends r to its guest and waits for the response headers. It retries if the guest has moved.
 func (ex *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := ex.bufferCommand(r); err != nil {
+		return nil, err
+	}
 	for {
 		res, wrote, err := ex.send(r)
 		if err == nil || !ex.retry(r, wrote, err) {
@@ -55,7 +59,7 @@ func (ex *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // retry reports whether to resend r after err, and prepares the exchange for that.
 func (ex *exchange) retry(r *http.Request, wrote bool, err error) bool {
-	begun := ex.upload != nil && ex.upload.begun()
+	begun := ex.command == nil && ex.upload != nil && ex.upload.begun()
 	dest, again, fail := ex.forwarder.retry(r.Context(), ex.dest, ex.failedAttempt(r.Context(), err), resendable(r.Method, wrote, begun))
 	var to conns
 	if again {
@@ -78,6 +82,11 @@ func (ex *exchange) failedAttempt(ctx context.Context, err error) failedAttempt 
 
 // send sends r to its guest and waits for the response headers. wrote reports whether the guest may have received any of it.
 func (ex *exchange) send(r *http.Request) (res *http.Response, wrote bool, err error) {
+	if ex.command != nil {
+		c := &command{forwarder: ex.forwarder, owner: ex, dest: ex.dest, transport: ex.transport}
+		res, err = c.send(r, ex.command)
+		return res, !isUnsent(err), err
+	}
 	var conn *guestConn
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		if c, ok := info.Conn.(*guestConn); ok {

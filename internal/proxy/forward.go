@@ -9,6 +9,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -33,6 +34,7 @@ type forwarder struct {
 	holders      *holders
 	router       router
 	metrics      *metrics
+	commands     atomic.Int64 // see Proxy.Commands
 	maxResumeAge time.Duration
 	reverse      httputil.ReverseProxy // the settings common to all requests
 }
@@ -73,6 +75,7 @@ func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, dest destina
 	}
 	ex.transport = joined.transport
 	defer f.guests.leave(dest.id, ex)
+	defer f.countCommand(&dest, r.Header)()
 	defer ex.finish()
 	reverse := f.reverse
 	reverse.Rewrite, reverse.Transport, reverse.BufferPool = ex.rewrite, ex, ex
@@ -167,7 +170,7 @@ func (ex *exchange) onResponse(res *http.Response) error {
 		res.Header.Set("Connection", "close") // as above, and the upload may never finish
 	}
 	ex.stream = res.ContentLength < 0
-	untilEOF := ex.stream && len(res.TransferEncoding) == 0
+	untilEOF := ex.stream && ex.command == nil && len(res.TransferEncoding) == 0
 	ctx := context.WithoutCancel(res.Request.Context())
 	res.Body = &download{
 		ReadCloser: res.Body, metrics: m, untilEOF: untilEOF, ended: func() bool { return ex.forwarder.hasEnded(ctx, ex.dest) },
@@ -223,6 +226,8 @@ func (f *forwarder) diagnose(ctx context.Context, dest destination, u failedAtte
 		return shuttingDown(t, err)
 	case errors.Is(u.cut, errRevoked):
 		return tokenRevoked(t)
+	case t.isFollowUp() && !u.clientLeft:
+		return unreachable(t, err) // the route decides on the next one
 	case errors.Is(u.cut, errSandboxEnded):
 		return f.sandboxEnded(ctx, dest, err)
 	case errors.As(err, &dial) && (errors.Is(err, errdefs.ErrNotFound) || errors.Is(err, errdefs.ErrConflict)):

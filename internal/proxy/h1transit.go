@@ -87,8 +87,13 @@ func (t *transit) forward(ctx context.Context) *failure {
 	if err := t.compose(); err != nil {
 		return badRequest(err)
 	}
+	defer f.countCommand(&t.dest, &t.client.head)()
+	buffered, err := t.bufferCommand()
+	if err != nil {
+		return badRequest(err)
+	}
 	for {
-		err := t.exchange(ctx)
+		err := t.exchange(ctx, buffered)
 		if err == nil {
 			return nil
 		}
@@ -146,7 +151,10 @@ func endOf(err error) error {
 }
 
 // exchange sends the request and relays the response. An error means that no response has been started.
-func (t *transit) exchange(ctx context.Context) error {
+func (t *transit) exchange(ctx context.Context, command bool) error {
+	if command {
+		return t.exchangeCommand(ctx)
+	}
 	if err := t.connect(ctx, true); err != nil {
 		return err
 	}

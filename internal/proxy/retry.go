@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -24,6 +25,8 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 	unsent := errors.As(u.err, &dial)
 	refused := unsent && errors.Is(u.err, errdefs.ErrConflict)
 	switch {
+	case unsent && awaitsNode(dest.target, u.err):
+		return f.awaitNode(ctx, dest)
 	case unsent && !refused && !errors.Is(u.err, errdefs.ErrNotFound):
 		return dest, false, nil
 	case !unsent && !resendable:
@@ -51,6 +54,28 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 		return dest, false, nil // the request was aborted; diagnose finds the cause
 	}
 	return next, fail == nil, fail
+}
+
+// awaitsNode reports whether a request waits after a dial error, because the node's daemon may be restarting. The SDKs repeat no request to
+// the agent.
+func awaitsNode(t target, err error) bool {
+	return t.port == GuestAgentPort && !errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, errdefs.ErrNotFound) && !errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// awaitNode is retry for a request whose node is unreachable.
+func (f *forwarder) awaitNode(ctx context.Context, dest destination) (destination, bool, *failure) {
+	if dest.until.IsZero() {
+		dest.until = time.Now().Add(f.waits.timeout)
+	}
+	pause := time.After(retryInterval) // a router without a server fails at once
+	route, changed := f.awaitChange(ctx, dest, retryInterval)
+	if !changed {
+		<-pause
+		return dest, ctx.Err() == nil, nil
+	}
+	dest.route = route
+	dest, fail := f.waits.serving(ctx, dest)
+	return dest, fail == nil, fail
 }
 
 // maxResumeAge is the age up to which a request aborted by a manual pause is treated as having arrived after the pause, and so resumes the

@@ -28,6 +28,9 @@ var errWaited = errors.New("timed out waiting for the sandbox to run")
 // serving waits until the sandbox runs and returns dest with the current route. It resumes a paused sandbox that has auto-resume enabled.
 // dest.until limits the request's total wait.
 func (w *waits) serving(ctx context.Context, dest destination) (destination, *failure) {
+	if dest.isFollowUp() {
+		return dest, notFollowing(dest.target, dest.route)
+	}
 	if !awaited(dest.route) {
 		return dest, notServing(dest.target, dest.route)
 	}
@@ -40,7 +43,7 @@ func (w *waits) serving(ctx context.Context, dest destination) (destination, *fa
 	}
 	defer end()
 	for rejected := 0; awaited(dest.route); {
-		if dest.route.State == types.StatePaused {
+		if needsWake(dest.route) {
 			if fail := w.mayWake(ctx, dest); fail != nil {
 				return dest, fail
 			}
@@ -87,11 +90,14 @@ func awaited(r types.Route) bool {
 	case types.StateCreating, types.StatePausing, types.StateResuming, types.StateMigrating:
 		return true
 	case types.StatePaused:
-		return r.AutoResume
+		return r.AutoResume || r.Cause == types.CauseMove
 	default:
 	}
 	return false
 }
+
+// needsWake reports whether a request resumes a sandbox, instead of waiting for it.
+func needsWake(r types.Route) bool { return r.State == types.StatePaused && r.AutoResume }
 
 // maxRejectedResumes is how often a request tries to resume a sandbox. One conflict may come from a concurrent operation.
 const maxRejectedResumes = 3
@@ -102,7 +108,7 @@ type resumeRejectedError struct{ error }
 // next waits for the sandbox's next state, resuming it if it is paused. With a resumeRejectedError, it also returns the sandbox's new
 // route.
 func (w *waits) next(ctx context.Context, seen types.Route) (types.Route, error) {
-	if seen.State != types.StatePaused {
+	if !needsWake(seen) {
 		return w.router.Await(ctx, seen.ID, seen)
 	}
 	route, err := w.wake(ctx, seen.ID)

@@ -168,7 +168,8 @@ func (r *Run) active(round Round) {
 	defer cancel()
 	began := time.Now()
 	var slots, watch sync.WaitGroup
-	for _, ops := range round.Load {
+	for slot, ops := range round.Load {
+		watch.Go(func() { r.streamFrom(ctx, slot) })
 		slots.Go(func() { r.use(ctx, began, ops) })
 	}
 	watch.Go(func() { r.watch(ctx) })

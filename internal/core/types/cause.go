@@ -36,6 +36,14 @@ func (c Cause) Temporary() bool {
 	return c == CauseShutdown || c == CauseEvacuation || c == CauseMove || c == CauseRestart || c == CauseRecovery || c == CauseLowMemory
 }
 
+// KeepsStreams reports whether the streams of commands continue after a pause for this cause.
+func (c Cause) KeepsStreams() bool { return c.Temporary() && c != CauseRestart && c != CauseRecovery }
+
+// KeepsStreams reports whether the sandbox runs, or is only interrupted by maintenance.
+func (r *Route) KeepsStreams() bool {
+	return r.State == StateRunning || r.State == StateMigrating && r.Cause == "" || !r.State.Ended() && r.Cause.KeepsStreams()
+}
+
 // Deliberate reports whether a user or a policy wants the sandbox paused, however busy it is.
 func (c Cause) Deliberate() bool { return c == CauseRequest || c == CauseQuota || c == CauseWorkshop }
 

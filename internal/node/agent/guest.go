@@ -203,6 +203,8 @@ type initBody struct {
 	CABundle       string            `json:"caBundle,omitempty"`
 	Warm           bool              `json:"warm,omitempty"`
 	Services       []string          `json:"services,omitempty"`
+	// KeepStreams lets clients continue the commands that were open before the restore.
+	KeepStreams bool `json:"keepStreams,omitempty"`
 }
 
 // identityOf returns the settings that do not depend on who claims the sandbox. Each of them makes the guest agent write files.
@@ -257,6 +259,7 @@ func (gs *guests) settingsFor(r *journal.Record) (b initBody, known string, err 
 		}
 	} else {
 		b.Hostname, b.SandboxID, b.TemplateID = "", "", ""
+		b.KeepStreams = isLiveMove(r) || r.Cause.KeepsStreams()
 	}
 	if r.Network.Aliased { // peers must reach a server that binds to the host name
 		b.Hosts = map[string]string{string(r.ID): r.Address}

@@ -120,6 +120,9 @@ func (sv *saver) rollbackPaused(ctx context.Context, in *instance, from *checkpo
 	}
 	before := in.record()
 	r := before
+	if r.Cause.KeepsStreams() {
+		r.Cause = types.CauseRestart
+	}
 	r.Checkpoint = wire.NewPauseID(r.ID, r.Generation+1)
 	m, err := sv.linkCheckpoint(r.Checkpoint, from, true)
 	if err != nil {
@@ -142,6 +145,7 @@ func (sv *saver) rollbackPaused(ctx context.Context, in *instance, from *checkpo
 	err = fmt.Errorf("roll sandbox %s back: %w", in.id, asUnavailable(err))
 	back := in.record()
 	back.Checkpoint, back.PausedKind, back.PausedBytes = before.Checkpoint, before.PausedKind, before.PausedBytes
+	back.Cause = before.Cause
 	in.set(&back)
 	sv.retryLater(ctx, in, sv.abortResume(ctx, in, err))
 	sv.dropLater(r.Checkpoint)

@@ -72,7 +72,7 @@ func (r *NodeDialer) Dial(ctx context.Context, to Endpoint, h Head) (net.Conn, e
 	r.recordFailure(to.Address, time.Now())
 	c, other := r.viaServer(ctx, h)
 	if other != nil && !errors.As(other, &remote) {
-		return nil, fmt.Errorf("%w; and directly: %w", other, err)
+		return nil, fmt.Errorf("%w; and directly: %s", other, err.Error()) // its ECONNREFUSED would mean a closed port in the guest
 	}
 	return c, other
 }

@@ -1,0 +1,136 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
+)
+
+// isCommand reports whether the proxy continues a request on behalf of its client. A client that names the call does that itself.
+func isCommand(dest *destination, method string, h fields) bool {
+	return dest.port == GuestAgentPort && method == http.MethodPost && !dest.tokenless && strings.HasPrefix(dest.path, resume.Service) &&
+		resume.Supports(dest.path, h.Get("Content-Type")) && h.Get(resume.CallHeader) == "" && h.Get("Expect") == ""
+}
+
+// Commands returns the number of open command and terminal streams that would fail if the proxy stopped.
+func (p *Proxy) Commands() int { return int(p.forwarder.commands.Load()) }
+
+// countCommand counts a request in Commands until end is called.
+func (f *forwarder) countCommand(dest *destination, h fields) (end func()) {
+	if dest.port != GuestAgentPort || !resume.IsStream(dest.path) || h.Get(resume.CallHeader) != "" {
+		return func() {}
+	}
+	f.commands.Add(1)
+	return func() { f.commands.Add(-1) }
+}
+
+// command is a call to the agent's process service, which follows its sandbox across broken connections.
+type command struct {
+	forwarder *forwarder
+	owner     openRequest
+	dest      destination
+
+	mu        sync.Mutex
+	transport *http.Transport
+}
+
+// send sends r with a buffered body. Its error is a *dialError only if the agent has not received r.
+func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
+	// The caller's context may have a hook for interim responses, which must not outlive the request.
+	ctx, cancel := context.WithCancel(context.Background())
+	context.AfterFunc(r.Context(), cancel)
+	r = r.WithContext(ctx)
+	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
+	t := &resume.Transport{Next: c, Ready: c.ready, Final: func(_ *http.Request, err error) bool { return isUnsent(err) }}
+	return t.RoundTrip(r)
+}
+
+func isUnsent(err error) bool { return errors.As(err, new(*dialError)) }
+
+// RoundTrip sends one attempt to the sandbox's last known node.
+func (c *command) RoundTrip(r *http.Request) (*http.Response, error) {
+	c.mu.Lock()
+	transport := c.transport
+	c.mu.Unlock()
+	if !c.forwarder.guests.isCurrent(c.dest.id, transport) { // its connection must not return to a closed pool
+		r = r.WithContext(r.Context())
+		r.Close = true
+	}
+	return transport.RoundTrip(r)
+}
+
+// ready waits until the sandbox runs, unless its state ends the streams.
+func (c *command) ready(ctx context.Context) bool {
+	f := c.forwarder
+	route, err := f.router.Route(ctx, c.dest.id)
+	for err == nil && route.State != types.StateRunning && route.KeepsStreams() {
+		route, err = f.router.Await(ctx, c.dest.id, route)
+	}
+	if err != nil {
+		return ctx.Err() == nil && !errors.Is(err, errdefs.ErrNotFound) // without a server, the last route may still be right
+	}
+	if route.State != types.StateRunning || ctx.Err() != nil {
+		return false
+	}
+	dest := c.dest
+	dest.route = route
+	to, fail := f.guests.move(dest, c.owner)
+	if fail != nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.transport = to.transport
+	return true
+}
+
+// isCurrent reports whether a transport is the sandbox's current pool.
+func (g *guests) isCurrent(id types.SandboxID, transport *http.Transport) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	gu := g.byID[id]
+	return gu != nil && gu.transport == transport
+}
+
+// isFollowUp reports whether the request belongs to a call that the client continues itself. It neither waits nor resumes a sandbox. The
+// client repeats it after 503, and gives up after 502.
+func (t target) isFollowUp() bool {
+	return t.port == GuestAgentPort && strings.HasPrefix(t.path, resume.Prefix+"/")
+}
+
+// notFollowing is notServing for a follow-up.
+func notFollowing(t target, r types.Route) *failure {
+	switch {
+	case !r.KeepsStreams():
+		return notFound(t, nil)
+	case r.State != types.StateRunning || r.Frozen():
+		return overdue(t, r.State, nil)
+	}
+	return nil
+}
+
+// bufferCommand reads the body of a command into ex.command. A longer body is forwarded like any other.
+func (ex *exchange) bufferCommand(r *http.Request) error {
+	if !isCommand(&ex.dest, r.Method, r.Header) || r.ContentLength > resume.MaxRequest {
+		return nil
+	}
+	if ex.upload == nil {
+		ex.command = []byte{}
+		return nil
+	}
+	body, err := io.ReadAll(io.LimitReader(ex.upload, resume.MaxRequest+1))
+	if len(body) > resume.MaxRequest {
+		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), ex.upload))
+	} else {
+		ex.command = body
+	}
+	return err
+}
