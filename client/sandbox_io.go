@@ -8,6 +8,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/coder/websocket"
@@ -41,6 +43,8 @@ type TerminalSize struct {
 // TerminalEvent is a WebSocket text message from the server. The first has the process ID, and the last the exit code.
 type TerminalEvent struct {
 	Process uint32 `json:"process,omitempty"`
+	// Offset is the number of bytes that the process has written before the following output. Sandboxes from before 0.5 omit it.
+	Offset *int64 `json:"offset,omitempty"`
 	// Replay marks the next message as earlier output. The client must not respond to terminal queries in it.
 	Replay bool `json:"replay,omitempty"`
 	// Columns and Rows are the size that the terminal's owner has set, for a client that watches.
@@ -107,59 +111,74 @@ func (c *Client) exchangeFile(ctx context.Context, method, path string, content 
 	return nil, errors.Join(apiError(resp, text), err, resp.Body.Close())
 }
 
-// Terminal is an open terminal in a sandbox.
+// Terminal is an open terminal in a sandbox. One from [Client.OpenTerminal] reconnects for two minutes after it has lost the server, and
+// continues its output. Input that was in transit can be lost.
 type Terminal struct {
 	// Process is the ID with which a client can reattach.
 	Process uint32
 
-	ctx  context.Context //nolint:containedctx // lives as long as the connection
-	conn *websocket.Conn
-	rest []byte
+	ctx     context.Context //nolint:containedctx // lives as long as the connection
+	open    context.Context //nolint:containedctx // is canceled to stop reconnecting
+	giveUp  context.CancelFunc
+	client  *Client
+	sandbox string // empty if it cannot reconnect
+	rest    []byte
+	dropped atomic.Int64
+
+	mu     sync.Mutex // held during a reconnect
+	conn   *websocket.Conn
+	size   TerminalSize
+	offset int64
 }
 
 // OpenTerminal opens a terminal in a sandbox. With a process other than 0, it reattaches to that terminal. Canceling ctx detaches, and the
 // process continues to run.
 func (c *Client) OpenTerminal(ctx context.Context, id string, process uint32, size TerminalSize) (*Terminal, error) {
-	q := url.Values{"columns": {formatInt(int64(size.Columns))}, "rows": {formatInt(int64(size.Rows))}, "process": {formatInt(int64(process))}}
-	t, ended, err := c.terminal(ctx, withQuery("/v1/sandboxes/"+url.PathEscape(id)+"/terminal", q))
+	conn, first, err := c.dialTerminal(ctx, terminalPath(id, process, size, ""))
 	if err != nil {
 		return nil, fmt.Errorf("open a terminal in sandbox %s: %w", id, err)
 	}
-	if ended {
+	if first.Exit != nil {
+		_ = conn.CloseNow() // the server sends nothing more
 		return nil, fmt.Errorf("process %d of sandbox %s has exited", process, id)
+	}
+	t := c.newTerminal(ctx, conn, first.Process)
+	if first.Offset != nil {
+		t.sandbox, t.size, t.offset = id, size, *first.Offset
 	}
 	return t, nil
 }
 
 // AttachParticipantTerminal attaches to the terminal that a workshop participant used last. Both sides see the same output, and both can type.
 func (c *Client) AttachParticipantTerminal(ctx context.Context, ref, participant string) (*Terminal, error) {
-	t, _, err := c.terminal(ctx, workshopPath(ref)+"/participants/"+url.PathEscape(participant)+"/terminal")
+	conn, first, err := c.dialTerminal(ctx, workshopPath(ref)+"/participants/"+url.PathEscape(participant)+"/terminal")
 	if err != nil {
 		return nil, fmt.Errorf("attach to the terminal of participant %s: %w", participant, err)
 	}
-	return t, nil
+	return c.newTerminal(ctx, conn, first.Process), nil
 }
 
-// terminal opens a terminal, or reports that its process has exited.
-func (c *Client) terminal(ctx context.Context, path string) (t *Terminal, ended bool, err error) {
-	conn, err := c.socket(ctx, path)
+func (c *Client) newTerminal(ctx context.Context, conn *websocket.Conn, process uint32) *Terminal {
+	t := &Terminal{Process: process, ctx: ctx, client: c, conn: conn}
+	t.open, t.giveUp = context.WithCancel(ctx)
+	return t
+}
+
+// dialTerminal connects to a terminal and reads the first message.
+func (c *Client) dialTerminal(ctx context.Context, path string) (conn *websocket.Conn, first TerminalEvent, err error) {
+	conn, err = c.socket(ctx, path)
 	if err != nil {
-		return nil, false, err
+		return nil, first, err
 	}
 	conn.SetReadLimit(maxResponse)
 	kind, text, err := conn.Read(ctx)
-	var first TerminalEvent
 	if err == nil && kind == websocket.MessageText {
 		err = json.Unmarshal(text, &first)
 	}
 	if err != nil {
-		return nil, false, errors.Join(err, conn.CloseNow())
+		return nil, first, errors.Join(err, conn.CloseNow())
 	}
-	if first.Exit != nil {
-		_ = conn.CloseNow() // the server sends nothing more
-		return nil, true, nil
-	}
-	return &Terminal{Process: first.Process, ctx: ctx, conn: conn}, false, nil
+	return conn, first, nil
 }
 
 // TerminalExitError reports that a terminal's process has exited.
@@ -170,16 +189,23 @@ func (e *TerminalExitError) Error() string { return fmt.Sprintf("exit code %d", 
 // Read reads the terminal's output. It returns a [*TerminalExitError] after the process exits.
 func (t *Terminal) Read(p []byte) (int, error) {
 	for len(t.rest) == 0 {
-		kind, data, err := t.conn.Read(t.ctx)
+		conn := t.current()
+		if n := t.dropped.Swap(0); n > 0 {
+			return 0, &TerminalGapError{Bytes: n}
+		}
+		kind, data, err := conn.Read(t.ctx)
+		if err != nil && t.reconnect(conn, err) {
+			continue
+		}
 		if err != nil {
 			return 0, err
 		}
 		var news TerminalEvent
 		switch {
 		case kind == websocket.MessageBinary:
-			t.rest = data
+			t.rest = t.received(conn, data)
 		case json.Unmarshal(data, &news) == nil && news.Exit != nil:
-			_ = t.conn.CloseNow() // the server waits for the close
+			_ = t.Detach() // the server waits for the close
 			return 0, &TerminalExitError{Code: *news.Exit}
 		}
 	}
@@ -190,7 +216,7 @@ func (t *Terminal) Read(p []byte) (int, error) {
 
 // Write sends input to the terminal.
 func (t *Terminal) Write(p []byte) (int, error) {
-	return len(p), t.conn.Write(t.ctx, websocket.MessageBinary, p)
+	return len(p), t.send(websocket.MessageBinary, p)
 }
 
 // Resize changes the terminal's size.
@@ -199,11 +225,20 @@ func (t *Terminal) Resize(size TerminalSize) error {
 	if err != nil {
 		return err
 	}
-	return t.conn.Write(t.ctx, websocket.MessageText, text)
+	t.mu.Lock()
+	t.size = size
+	t.mu.Unlock()
+	return t.send(websocket.MessageText, text)
 }
 
 // Detach closes the connection. The process continues to run.
-func (t *Terminal) Detach() error { return t.conn.CloseNow() }
+func (t *Terminal) Detach() error {
+	t.giveUp()
+	return t.current().CloseNow()
+}
 
 // Close closes the terminal and kills its process.
-func (t *Terminal) Close() error { return t.conn.Close(websocket.StatusNormalClosure, "") }
+func (t *Terminal) Close() error {
+	t.giveUp()
+	return t.current().Close(websocket.StatusNormalClosure, "")
+}

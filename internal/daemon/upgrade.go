@@ -54,7 +54,7 @@ func (d upgrades) withAgent(artifacts http.Handler) http.Handler {
 	})
 }
 
-// describe adds the daemon's readiness and VMs to a status.
+// describe adds the daemon's readiness, open commands and VMs to a status.
 func (d upgrades) describe(st *upgrade.Status) {
 	switch {
 	case d.group != nil && d.group.elector.Leaderless() > 0:
@@ -65,6 +65,10 @@ func (d upgrades) describe(st *upgrade.Status) {
 		st.Unready = "the server has not accepted its report"
 	case !d.isReady():
 		st.Unready = "the daemon is not ready"
+	}
+	st.Host.Commands = new(0)
+	if d.proxy != nil {
+		*st.Host.Commands = d.proxy.handler.Commands()
 	}
 	if d.node == nil || d.node.vms == nil {
 		return

@@ -15,13 +15,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/maintenance"
+	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/installer/host"
 )
 
 func (dc commands) downCommand() *cobra.Command {
 	var purge, force, yes, save bool
-	var wait time.Duration
+	var wait, waitCommands time.Duration
 	c := &cobra.Command{
 		Use:   "down",
 		Short: "Stop the daemon on this host",
@@ -45,9 +47,10 @@ func (dc commands) downCommand() *cobra.Command {
 	c.Flags().BoolVar(&save, "save", false, "save the running sandboxes and shut down the VMs, so that they survive a reboot")
 	c.MarkFlagsMutuallyExclusive("save", "purge")
 	config.DurationVar(c.Flags(), &wait, "wait", 30*time.Second, "time to let the daemon finish its requests before killing it")
+	WaitCommandsFlag(c, &waitCommands)
 	config.Flags(c.Flags())
 	c.Flags().VisitAll(func(f *pflag.Flag) { // accept all flags of `up`, so that its arguments can be reused
-		f.Hidden = f.Hidden || !slices.Contains([]string{"save", "purge", "force", "yes", "wait", "data-dir", "config"}, f.Name)
+		f.Hidden = f.Hidden || !slices.Contains([]string{"save", "purge", "force", "yes", "wait", "wait-commands", "data-dir", "config"}, f.Name)
 	})
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		s, err := dc.loadOrWarn(c.Flags())
@@ -56,6 +59,9 @@ func (dc commands) downCommand() *cobra.Command {
 		}
 		if os.Geteuid() != 0 {
 			return errors.New("`cloister down` stops root processes: run it as root (sudo cloister down)")
+		}
+		if err := dc.awaitCommands(c.Context(), s, waitCommands); err != nil {
+			return err
 		}
 		if purge {
 			if err := dc.beforePurge(c.Context(), s.Config, yes, force); err != nil {
@@ -69,6 +75,23 @@ func (dc commands) downCommand() *cobra.Command {
 		return dc.stopAndWarn(c.Context(), s, wait)
 	}
 	return c
+}
+
+// WaitCommandsFlag adds the flag of the commands that stop a proxy.
+func WaitCommandsFlag(c *cobra.Command, to *time.Duration) {
+	config.DurationVar(c.Flags(), to, "wait-commands", 0, "time to wait for the commands that SDKs run through the host's proxy; fail if some are still open")
+}
+
+func (dc commands) awaitCommands(ctx context.Context, s *settings, timeout time.Duration) error {
+	if _, runs := datadir.HolderOf(s.DataDir); !runs {
+		return nil
+	}
+	if timeout <= 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second) // the daemon may hang
+		defer cancel()
+	}
+	return upgrade.AwaitCommands(ctx, s.DataDir, timeout, func(text string) { _, _ = fmt.Fprintln(dc.Err, text) })
 }
 
 func (dc commands) purge(ctx context.Context, s *settings, wait time.Duration) error {

@@ -85,6 +85,7 @@ func (p *GuestType) Exec() *cobra.Command {
 			if stdin {
 				in = p.In
 			}
+			g.Notify = func(text string) { _, _ = fmt.Fprintln(p.Err, "warning:", text) }
 			return g.Run(c.Context(), req, in, p.Out, p.Err)
 		},
 	}
@@ -141,6 +142,7 @@ func (p *GuestType) shell(ctx context.Context, g *clientconn.Guest, tty *os.File
 		return fmt.Errorf("set the terminal to raw mode: %w", err)
 	}
 	defer func() { _ = term.Restore(int(tty.Fd()), saved) }()
+	g.Notify = func(text string) { _, _ = fmt.Fprintf(p.Err, "\r\nwarning: %s\r\n", text) }
 	return g.RunOnTerminal(ctx, cfg, tty, p.Out, p.Err)
 }
 

@@ -27,6 +27,7 @@ type upgradeFlags struct {
 	noBackup      bool
 	finish        bool
 	healthTimeout time.Duration
+	waitCommands  time.Duration
 }
 
 func healthTimeoutFlag(c *cobra.Command, to *time.Duration) {
@@ -63,6 +64,7 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print the plan without changing anything")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, command.RequiredYes)
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
+	daemoncmd.WaitCommandsFlag(c, &f.waitCommands)
 	healthTimeoutFlag(c, &f.healthTimeout)
 	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint and image formats, which earlier releases cannot fully use")
 	c.Flags().StringVar(&f.downgrade, "check-downgrade", "", "list what a downgrade to this `release` would affect, and exit with code 6 if there is anything")
@@ -114,6 +116,9 @@ func (r *upgradeReport) rows(w io.Writer, verb string) {
 		what := map[upgrade.Action]string{
 			upgrade.ActionUpgrade: verb + " to " + r.To.Version, upgrade.ActionNone: "up to date", upgrade.ActionSkip: "skipped: " + s.Obstacle,
 		}[s.Action]
+		if verb == "upgrade" && s.Action == upgrade.ActionUpgrade && s.Commands != nil && *s.Commands > 0 {
+			what += "; its proxy has " + upgrade.OpenCommands(*s.Commands)
+		}
 		_, _ = fmt.Fprintf(w, "%-20s %-7s %-19s %s\n", s.Name, s.Role, command.OrDash(s.Version), what)
 	}
 }
@@ -136,7 +141,7 @@ func (ic commands) upgradeTo(ctx context.Context, f *upgradeFlags) error {
 	if err != nil {
 		return &command.UsageError{Err: err}
 	}
-	r := &upgrade.Rollout{DataDir: ic.Target.DataDir, To: to, Timeout: f.healthTimeout, Notify: func(h upgrade.Host, text string) {
+	r := &upgrade.Rollout{DataDir: ic.Target.DataDir, To: to, Timeout: f.healthTimeout, WaitCommands: f.waitCommands, Notify: func(h upgrade.Host, text string) {
 		_, _ = fmt.Fprintf(ic.Err, "%-20s %s\n", h.Name, text)
 	}}
 	if !f.dryRun {

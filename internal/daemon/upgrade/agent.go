@@ -47,7 +47,7 @@ type AgentConfig struct {
 	Detached bool
 	// StopTimeout is how long the daemon may take to stop.
 	StopTimeout time.Duration
-	// Describe sets Unready and VMs.
+	// Describe sets Unready, VMs and Host.Commands.
 	Describe func(*Status)
 }
 

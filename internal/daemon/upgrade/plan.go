@@ -27,6 +27,8 @@ type Host struct {
 	// Learner is set for a server that does not vote. Unreachable is set for a host that does not respond.
 	Learner     bool `json:"learner,omitempty"`
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Commands is the number of commands that SDKs run through its proxy. A daemon before 0.5 omits it.
+	Commands *int `json:"commands,omitempty"`
 	// Obstacle says why an Agent cannot upgrade the host, and what to do instead.
 	Obstacle string `json:"obstacle,omitempty"`
 }

@@ -32,6 +32,8 @@ type Rollout struct {
 	To      Binary
 	// Timeout is how long each host may take to become healthy.
 	Timeout time.Duration
+	// WaitCommands is how long to wait for the open commands of each host.
+	WaitCommands time.Duration
 	// Notify receives progress messages.
 	Notify func(h Host, text string)
 }
@@ -109,6 +111,9 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 	req := request{ID: rand.Text(), Version: r.To.Version, Digest: r.To.Digest, Timeout: r.Timeout}
 	r.Notify(h, "sending the binary")
 	if err := r.send(ctx, h, req); err != nil {
+		return err
+	}
+	if err := r.agent(h).awaitCommands(ctx, r.WaitCommands, func(text string) { r.Notify(h, text) }); err != nil {
 		return err
 	}
 	if err := r.awaitQuorum(ctx, h); err != nil {

@@ -2,9 +2,11 @@ package clientconn
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 // maxMessage limits one message from a guest agent, in bytes.
@@ -24,8 +27,10 @@ const maxMessage = 64 << 20
 type Guest struct {
 	Sandbox client.Sandbox
 	// URL is the agent's base URL, without a trailing slash.
-	URL  string
-	http *http.Client
+	URL string
+	// Notify, if set, is told why a running command waits. It is called from another goroutine.
+	Notify func(text string)
+	http   *http.Client
 	// api is queried for the sandbox's state if the agent stops responding.
 	api     *client.Client
 	process processconnect.ProcessClient
@@ -74,9 +79,16 @@ func (c *Conn) Open(ctx context.Context, s client.Sandbox, user string) (*Guest,
 	hc := &http.Client{Transport: &guestTransport{next: c.http.Transport, token: s.AccessToken, user: user}}
 	return &Guest{
 		Sandbox: s, URL: base, http: hc, api: c.API,
-		process: processconnect.NewProcessClient(hc, base, connect.WithReadMaxBytes(maxMessage)),
+		process: processconnect.NewProcessClient(&http.Client{Transport: &resume.Transport{Next: hc.Transport, Final: neverStarted}}, base, connect.WithReadMaxBytes(maxMessage)),
 		files:   filesystemconnect.NewFilesystemClient(hc, base, connect.WithReadMaxBytes(maxMessage)),
 	}, nil
+}
+
+// neverStarted reports whether a new command failed before it reached the proxy, as it does with wrong settings.
+func neverStarted(r *http.Request, err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	unsent := ok && op.Op != "read" && op.Op != "write" || errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
+	return unsent && resume.IsStream(r.URL.Path)
 }
 
 // Do sends a request to the agent. A non-2xx response is a *client.APIError.

@@ -8,14 +8,13 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync/atomic"
 	"syscall"
-	"time"
 	"unicode"
 
 	"connectrpc.com/connect"
 	"golang.org/x/term"
 
-	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
@@ -35,18 +34,25 @@ func (g *Guest) Run(ctx context.Context, req *process.StartRequest, in io.Reader
 	return s.run(ctx, req)
 }
 
-// RunOnTerminal is like Run but gives the process a PTY that follows the input and the size of tty.
+// RunOnTerminal is like Run but gives the process a PTY that follows the input and the size of tty. Closing tty or canceling ctx
+// hangs the process up.
 func (g *Guest) RunOnTerminal(ctx context.Context, cfg *process.ProcessConfig, tty *os.File, out, errOut io.Writer) error {
-	s := session{guest: g, in: tty, out: out, err: errOut, tty: tty}
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
+	defer stop()
+	ctx, closed := context.WithCancel(ctx)
+	defer closed()
+	s := session{guest: g, in: tty, out: out, err: errOut, tty: tty, ttyClosed: closed}
 	return s.run(ctx, &process.StartRequest{Process: cfg, Pty: &process.PTY{Size: windowSize(tty)}})
 }
 
 // session is one process in a sandbox that the client is attached to.
 type session struct {
-	guest    *Guest
-	in       io.Reader // nil: the process gets no input
-	out, err io.Writer
-	tty      *os.File // the local terminal, if the process has a PTY
+	guest     *Guest
+	in        io.Reader // nil: the process gets no input
+	out, err  io.Writer
+	tty       *os.File // the local terminal, if the process has a PTY
+	ttyClosed func()
+	printed   atomic.Bool // since the last check of reportFreezes
 }
 
 // run starts the process and forwards its input and output until it exits.
@@ -56,8 +62,25 @@ func (s *session) run(ctx context.Context, req *process.StartRequest) error {
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
 	// The stream outlives an interrupt, so that the process can be killed instead of orphaned.
-	streamCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
+	streamCtx, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer stop(nil)
+	started := make(chan uint32, 1)
+	defer context.AfterFunc(ctx, func() { stop(s.terminate(streamCtx, started)) })()
+	if s.guest.Notify != nil {
+		go s.reportFreezes(streamCtx)
+	}
+	err := s.follow(streamCtx, req, started)
+	switch cause := context.Cause(streamCtx); {
+	case errors.Is(cause, errHungUp):
+		return &ExitError{Code: 128 + int(syscall.SIGHUP)}
+	case cause != nil && err != nil && !errors.As(err, new(*ExitError)):
+		return &ExitError{Code: 128 + int(syscall.SIGTERM), Reason: cause.Error()}
+	}
+	return err
+}
+
+// follow starts the process, sends its ID to started, and returns at the end of its stream.
+func (s *session) follow(streamCtx context.Context, req *process.StartRequest, started chan<- uint32) error {
 	stream, err := s.guest.process.Start(streamCtx, req)
 	if err != nil {
 		return startError(err)
@@ -67,8 +90,11 @@ func (s *session) run(ctx context.Context, req *process.StartRequest) error {
 	for stream.Receive() {
 		switch e := stream.Msg().GetEvent().GetEvent().(type) {
 		case *process.ProcessEvent_Start:
+			if pid != 0 || e.Start.GetPid() == 0 {
+				continue
+			}
 			pid = e.Start.GetPid()
-			go s.killOnInterrupt(ctx, streamCtx, pid)
+			started <- pid
 			go s.sendInput(streamCtx, pid)
 			go s.resize(streamCtx, pid)
 		case *process.ProcessEvent_Data:
@@ -84,7 +110,7 @@ func (s *session) run(ctx context.Context, req *process.StartRequest) error {
 
 // cut returns the error for a stream that closed before the process exited.
 func (s *session) cut(ctx context.Context, err error) error {
-	if e, ok := errors.AsType[*connect.Error](err); ok && connect.IsWireError(e) {
+	if e, ok := errors.AsType[*connect.Error](err); ok && connect.IsWireError(e) || ctx.Err() != nil {
 		return startError(err)
 	}
 	switch fate := s.guest.stoppedError(ctx); {
@@ -96,14 +122,18 @@ func (s *session) cut(ctx context.Context, err error) error {
 		return fmt.Errorf("%w; the command was terminated with it", fate)
 	}
 	if err != nil {
-		return fmt.Errorf("the connection to sandbox %s was lost: %w", s.guest.Sandbox.ID, startError(err))
+		return fmt.Errorf("the connection to sandbox %s was lost, and the command may continue: %w", s.guest.Sandbox.ID, startError(err))
 	}
 	return fmt.Errorf("sandbox %s closed the connection before the command exited", s.guest.Sandbox.ID)
 }
 
 // abandon kills a process whose output can no longer be written.
 func (s *session) abandon(ctx context.Context, pid uint32, err error) error {
-	s.signal(ctx, pid, process.Signal_SIGNAL_SIGKILL)
+	if s.tty != nil {
+		s.hangUp(ctx, pid)
+	} else {
+		_ = s.signal(ctx, pid, process.Signal_SIGNAL_SIGKILL)
+	}
 	if errors.Is(err, syscall.EPIPE) {
 		return &ExitError{Code: 128 + int(syscall.SIGPIPE)} // as if the client itself had received SIGPIPE
 	}
@@ -164,6 +194,7 @@ func signalNumber(status string) int {
 }
 
 func (s *session) write(d *process.ProcessEvent_DataEvent) error {
+	s.printed.Store(true)
 	to, data := s.out, d.GetStdout()
 	switch {
 	case d.GetStderr() != nil:
@@ -179,29 +210,6 @@ func (s *session) write(d *process.ProcessEvent_DataEvent) error {
 
 func (s *session) selector(pid uint32) *process.ProcessSelector {
 	return &process.ProcessSelector{Selector: &process.ProcessSelector_Pid{Pid: pid}}
-}
-
-// killOnInterrupt terminates the process when ctx is canceled.
-func (s *session) killOnInterrupt(ctx, streamCtx context.Context, pid uint32) {
-	select {
-	case <-streamCtx.Done():
-	case <-ctx.Done():
-		if s.tty == nil { // a shell at a terminal ignores SIGTERM
-			s.signal(streamCtx, pid, process.Signal_SIGNAL_SIGTERM)
-			retry.Wait(streamCtx, killAfter)
-		}
-		s.signal(streamCtx, pid, process.Signal_SIGNAL_SIGKILL)
-	}
-}
-
-// killAfter is the grace period between SIGTERM and SIGKILL.
-const killAfter = 5 * time.Second
-
-// signal sends a signal to the process. It ignores errors, because the process may have exited.
-func (s *session) signal(ctx context.Context, pid uint32, sig process.Signal) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	_, _ = s.guest.process.SendSignal(ctx, &process.SendSignalRequest{Process: s.selector(pid), Signal: sig})
 }
 
 // sendInput forwards input until EOF and then closes the process's standard input.
@@ -222,12 +230,18 @@ func (s *session) sendInput(ctx context.Context, pid uint32) {
 			}
 		}
 		if err != nil {
-			if s.tty == nil {
-				_, _ = s.guest.process.CloseStdin(ctx, &process.CloseStdinRequest{Process: s.selector(pid)})
-			}
+			s.endInput(ctx, pid)
 			return
 		}
 	}
+}
+
+func (s *session) endInput(ctx context.Context, pid uint32) {
+	if s.tty != nil {
+		s.ttyClosed()
+		return
+	}
+	_, _ = s.guest.process.CloseStdin(ctx, &process.CloseStdinRequest{Process: s.selector(pid)})
 }
 
 // resize forwards size changes of the local terminal.

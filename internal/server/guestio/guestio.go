@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
@@ -84,12 +85,24 @@ func (d *Connector) connect(ctx context.Context, id types.SandboxID, user string
 	}
 	way := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return d.dialAfterSave(ctx, box.NodeID, id, types.AgentPort)
+			now, err := d.routing.Route(ctx, id) // it may have moved
+			if err != nil {
+				return nil, err
+			}
+			return d.dialAfterSave(ctx, now.Node, id, types.AgentPort)
 		},
 	}
 	g := &Guest{id: id, node: box.NodeID, http: &http.Client{Transport: authTransport{next: way, token: d.routing.AgentToken(box), user: user}}}
 	g.done = way.CloseIdleConnections
-	g.process = processconnect.NewProcessClient(g.http, agentURL, connect.WithReadMaxBytes(maxMessage))
+	resuming := &resume.Transport{
+		Next:  g.http.Transport,
+		Final: func(r *http.Request, _ error) bool { return resume.IsStream(r.URL.Path) },
+		Ready: func(ctx context.Context) bool {
+			route, err := d.routing.Route(ctx, id)
+			return err == nil && route.KeepsStreams()
+		},
+	}
+	g.process = processconnect.NewProcessClient(&http.Client{Transport: resuming}, agentURL, connect.WithReadMaxBytes(maxMessage))
 	g.files = filesystemconnect.NewFilesystemClient(g.http, agentURL, connect.WithReadMaxBytes(maxMessage))
 	return g, nil
 }
@@ -109,6 +122,7 @@ type authTransport struct {
 // RoundTrip implements http.RoundTripper.
 func (t authTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
+	r.Close = r.URL.Path == resume.AckPath // it can follow Guest.Close
 	if t.token != "" {
 		r.Header.Set("X-Access-Token", t.token)
 	}

@@ -3,11 +3,16 @@ package guestio
 import (
 	"context"
 	"errors"
+	"net/http"
+	"strconv"
 	"sync"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 // Size is the size of a terminal, in characters.
@@ -24,6 +29,8 @@ type Terminal struct {
 	Process uint32
 	// Size is the size at the time of attaching.
 	Size Size
+	// Offset is the number of output bytes before the first Next. It is nil for an agent that retains no output.
+	Offset *int64
 
 	guest       *Guest
 	events      events
@@ -34,6 +41,7 @@ type Terminal struct {
 type events interface {
 	Receive() bool
 	Err() error
+	ResponseHeader() http.Header
 	Close() error
 	event() *process.ProcessEvent
 }
@@ -50,15 +58,24 @@ func (g *Guest) Shell(ctx context.Context, size Size) (*Terminal, error) {
 	return g.terminal(started{stream}, size)
 }
 
-// Attach reattaches to a terminal and makes it redraw. Errors: ErrNotFound if its process has exited.
-func (g *Guest) Attach(ctx context.Context, pid uint32, size Size) (*Terminal, error) {
-	stream, err := g.process.Connect(ctx, &process.ConnectRequest{Process: byPID(pid)})
+// Attach reattaches to a terminal. It continues from an offset that is not negative, or else makes the terminal redraw. Errors: ErrNotFound
+// if its process has exited.
+func (g *Guest) Attach(ctx context.Context, pid uint32, size Size, offset int64) (*Terminal, error) {
+	streamCtx, call := connect.NewClientContext(ctx)
+	if offset >= 0 {
+		call.RequestHeader().Set(resume.OffsetHeader, strconv.FormatInt(offset, 10))
+	}
+	stream, err := g.process.Connect(streamCtx, &process.ConnectRequest{Process: byPID(pid)})
 	if err != nil {
 		return nil, g.wrapError(err)
 	}
 	t, err := g.terminal(connected{stream}, size)
 	if err != nil {
 		return nil, err
+	}
+	if t.Offset != nil && *t.Offset == offset {
+		_ = t.resize(ctx, size) // fails if the process has exited
+		return t, nil
 	}
 	// Applications redraw only when the size changes, so add a row. Restore it later, or a slow application would miss the change.
 	_ = t.resize(ctx, Size{Columns: size.Columns, Rows: size.Rows + 1}) // fails if the process has just exited
@@ -82,7 +99,11 @@ func byPID(pid uint32) *process.ProcessSelector {
 func (g *Guest) terminal(e events, size Size) (*Terminal, error) {
 	for e.Receive() {
 		if begun := e.event().GetStart(); begun != nil {
-			return &Terminal{Process: begun.GetPid(), Size: size, guest: g, events: e, restoreSize: func() {}}, nil
+			t := &Terminal{Process: begun.GetPid(), Size: size, guest: g, events: e, restoreSize: func() {}}
+			if offset, err := strconv.ParseInt(e.ResponseHeader().Get(resume.OffsetHeader), 10, 64); err == nil {
+				t.Offset = &offset
+			}
+			return t, nil
 		}
 	}
 	err := e.Err()

@@ -19,7 +19,8 @@ test('an open page shows a notice during a server restart and reconnects', async
   await row(page, 'job=crawl').getByRole('link').click()
   await page.getByRole('link', { name: 'Terminal' }).click()
   await expect(page.getByText('Connected')).toBeVisible()
-  await page.keyboard.type('word=kept\n')
+  await page.keyboard.type('word=kept; for i in {1..12}; do printf "$i,"; sleep 0.5; done\n')
+  await expect(page.locator('.xterm-rows')).toContainText('1,')
   const kept = () => performance.getEntriesByType('resource').some(one => /\/keys-[^/]*\.js$/.test(one.name))
   await page.waitForFunction(kept) // the shortcuts dialog must be prefetched before the server stops
   await request.post(`${process.env.CONSOLE_CONTROL}/stop`)
@@ -34,4 +35,5 @@ test('an open page shows a notice during a server restart and reconnects', async
   await page.locator('.xterm').click()
   await page.keyboard.type('echo "it is $word"\n')
   await expect(page.locator('.xterm-rows')).toContainText('it is kept')
+  await expect(page.locator('.xterm-rows')).toContainText('1,2,3,4,5,6,7,8,9,10,11,12,')
 })

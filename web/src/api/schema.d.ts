@@ -3591,6 +3591,7 @@ export interface components {
         };
         /** @description A request to create a join token. */
         CreateToken: {
+            allowed_projects?: string;
             /**
              * @description Let a joining host replace a down node of the same name. That node is removed from the cluster.
              * @default false
@@ -4354,6 +4355,7 @@ export interface components {
             /** @description The address at which other members reach the node. Absent if it is only reachable over its connection to the server. */
             address?: string;
             allocated: components["schemas"]["Resources"];
+            allowed_projects?: string[];
             architecture: string;
             capacity: components["schemas"]["Resources"];
             /** @description How far the node's clock is ahead of the server's; negative if it is behind. Absent if the skew is harmless. */
@@ -5339,6 +5341,8 @@ export interface components {
             columns?: number;
             /** @description Sent last: the exit code, or -1 if it is no longer known. */
             exit?: number;
+            /** Format: int64 */
+            offset?: number;
             /** @description Sent first. Use it to reattach. */
             process?: number;
             /** @description The next message is earlier output. Do not respond to terminal queries in it. */
@@ -5352,6 +5356,7 @@ export interface components {
         };
         /** @description A join token, without its secret. */
         Token: {
+            allowed_projects?: string[];
             /** Format: date-time */
             created_at: string;
             /** Format: date-time */
@@ -8869,6 +8874,8 @@ export interface operations {
                 rows?: number;
                 /** @description Reattach to the terminal that reported this process ID. */
                 process?: number;
+                /** @description With process: continue after this many bytes of output. A larger offset in the first message means that output was dropped. */
+                offset?: number;
                 /** @description If set to any value, a workshop participant first receives the terminal's earlier output. */
                 replay?: string;
                 /** @description User to act as. Default: the template's user. */

@@ -1,12 +1,15 @@
 import type { FitAddon } from '@xterm/addon-fit'
 import type { Terminal } from '@xterm/xterm'
+import { t } from '../text'
 
 export type Size = { columns: number; rows: number }
 
 export type Phase = 'opening' | 'open' | 'lost' | 'ended'
 
-/** Returns the URL of a new terminal, or of an existing process. If fresh is true, the server should replay earlier output. */
-export type Address = (size: Size, process: number | undefined, fresh: boolean) => string | Promise<string>
+/** Returns the URL of a new terminal, or of a process from an offset. If fresh is true, the server should replay earlier output. */
+export type Address = (size: Size, process: number | undefined, fresh: boolean, offset: number | undefined) => string | Promise<string>
+
+type ControlMessage = { process?: number; offset?: number; exit?: number; replay?: boolean; columns?: number; rows?: number }
 
 type Line = {
   term: Terminal
@@ -51,6 +54,7 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
   const stored = processStore(storageKey)
   let socket: WebSocket | undefined
   let process = stored.get()
+  let offset: number | undefined // the bytes of output so far
   let found = false // the server has confirmed that the process exists
   let retryTimer: ReturnType<typeof setTimeout> | undefined
   let retryDelay = 300
@@ -60,7 +64,11 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
   let silent = false
   const send = (data: Uint8Array<ArrayBuffer> | string) => socket?.readyState === WebSocket.OPEN && socket.send(data)
 
-  const onControlMessage = (message: { process?: number; exit?: number; replay?: boolean; columns?: number; rows?: number }) => {
+  const continueAt = (next: number | undefined) => {
+    if (offset !== undefined && next !== undefined && next > offset) term.write(`\r\n[${t.terminal.dropped}]\r\n`)
+    offset = next
+  }
+  const onControlMessage = (message: ControlMessage) => {
     if (message.replay) {
       replaying = true
       term.reset()
@@ -72,11 +80,13 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
     if (message.process !== undefined) {
       process = message.process
       found = true
+      continueAt(message.offset)
       stored.set(process)
     }
     if (message.exit === undefined) return
     stored.set(undefined)
     process = undefined
+    offset = undefined
     if (!found) return // the stored process exited earlier; the next connection starts a new shell
     closed = true
     exit(message.exit)
@@ -90,7 +100,7 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
   }
   const open = () => {
     if (!mirror) fit.fit()
-    void Promise.resolve(address({ columns: term.cols, rows: term.rows }, process, fresh)).then(attach, reopen)
+    void Promise.resolve(address({ columns: term.cols, rows: term.rows }, process, fresh, offset)).then(attach, reopen)
   }
   const attach = (path: string) => {
     if (closed) return
@@ -112,6 +122,7 @@ export function connect({ term, fit, serial, storageKey, mirror, address, phase,
     }
   }
   const show = (data: Uint8Array) => {
+    if (!replaying && offset !== undefined) offset += data.length
     if (!replaying) return term.write(data)
     replaying = false
     silent = true

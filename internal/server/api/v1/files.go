@@ -39,6 +39,7 @@ func guestRoutes(s *server.Server) []httpio.Route {
 				httpio.QueryParam[int]("columns", "Terminal width. Default: 80."),
 				httpio.QueryParam[int]("rows", "Terminal height. Default: 24."),
 				httpio.QueryParam[int]("process", "Reattach to the terminal that reported this process ID."),
+				httpio.QueryParam[int]("offset", "With process: continue after this many bytes of output. A larger offset in the first message means that output was dropped."),
 				httpio.QueryParam[string]("replay", "If set to any value, a workshop participant first receives the terminal's earlier output."),
 				guestUserParam,
 			},

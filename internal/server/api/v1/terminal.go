@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/workshop"
@@ -22,6 +23,9 @@ import (
 
 // maxInput limits one input message, in bytes.
 const maxInput = 1 << 20
+
+// maxTerminalOffset is the largest integer that a browser can count to.
+const maxTerminalOffset = 1<<53 - 1
 
 // terminalHeartbeat is how often an open terminal pings the client and checks its permission.
 const terminalHeartbeat = 5 * time.Second
@@ -39,7 +43,7 @@ func (h *guestHandler) terminal(w http.ResponseWriter, r *http.Request) error {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		return errdefs.Invalidf("a terminal requires a WebSocket: send the header Upgrade: websocket")
 	}
-	ctx, cancel := context.WithCancel(r.Context())
+	ctx, cancel := terminalContext(r.Context())
 	defer cancel()
 	guest, err := h.guests.Open(ctx, id, q.Get("user"))
 	if err != nil {
@@ -51,9 +55,12 @@ func (h *guestHandler) terminal(w http.ResponseWriter, r *http.Request) error {
 	if err != nil && !over {
 		return err
 	}
+	if t != nil {
+		defer t.Close()
+	}
 	c, err := websocket.Accept(w, r, nil)
 	if err != nil {
-		if t != nil {
+		if t != nil && q.Get("process") == "" {
 			_ = t.Kill(ctx) // no client could reattach to it
 		}
 		return nil // Accept has responded
@@ -63,8 +70,7 @@ func (h *guestHandler) terminal(w http.ResponseWriter, r *http.Request) error {
 		endTerminal(ctx, c, -1)
 		return nil
 	}
-	defer t.Close()
-	if sendControl(ctx, c, client.TerminalEvent{Process: t.Process}) != nil {
+	if sendControl(ctx, c, client.TerminalEvent{Process: t.Process, Offset: t.Offset}) != nil {
 		return nil // the client has disconnected
 	}
 	seen := h.participantScreen(ctx, r, c, t)
@@ -79,6 +85,13 @@ func (h *guestHandler) terminal(w http.ResponseWriter, r *http.Request) error {
 	}()
 	forwardOutput(ctx, c, t, seen)
 	return nil
+}
+
+// terminalContext is like context.WithCancel. If the server ends the request, the guest agent holds the output until the client is back.
+func terminalContext(request context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(request))
+	context.AfterFunc(request, func() { cancel(resume.ErrHandOver) })
+	return ctx, func() { cancel(nil) }
 }
 
 // participantScreen returns the screen that mirrors a participant's terminal to the workshop's organizer, or nil if the caller is not a
@@ -114,11 +127,15 @@ func openTerminal(ctx context.Context, guest *guestio.Guest, q url.Values) (*gue
 	if err != nil {
 		return nil, err
 	}
+	offset, err := httpio.Int(q, "offset", 0, maxTerminalOffset, -1)
+	if err != nil {
+		return nil, err
+	}
 	size := guestio.Size{Columns: uint32(columns), Rows: uint32(rows)} //nolint:gosec // bounded above
 	if pid == 0 {
 		return guest.Shell(ctx, size)
 	}
-	return guest.Attach(ctx, uint32(pid), size) //nolint:gosec // bounded above
+	return guest.Attach(ctx, uint32(pid), size, int64(offset)) //nolint:gosec // bounded above
 }
 
 // forwardOutput forwards the terminal's output until the process exits or a connection fails.
@@ -127,6 +144,10 @@ func forwardOutput(ctx context.Context, c *websocket.Conn, t *guestio.Terminal, 
 		data, err := t.Next()
 		if end, ok := errors.AsType[*guestio.ExitError](err); ok {
 			endTerminal(ctx, c, int(end.Code))
+			return
+		}
+		if ctx.Err() != nil {
+			_ = c.CloseNow() // without a close code, so that the client tries again
 			return
 		}
 		if err != nil {

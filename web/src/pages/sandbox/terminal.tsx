@@ -20,8 +20,8 @@ export default function SandboxTerminal({ id, sandbox }: { id: string; sandbox: 
       key={id}
       storageKey={id}
       name={t.sandboxes.tabs.terminal}
-      address={(size, process, fresh) =>
-        apiUrl(`/v1/sandboxes/${encodeURIComponent(id)}/terminal`, { ...size, process, replay: fresh ? 'yes' : undefined })
+      address={(size, process, fresh, offset) =>
+        apiUrl(`/v1/sandboxes/${encodeURIComponent(id)}/terminal`, { ...size, process, offset, replay: fresh ? 'yes' : undefined })
       }
     />
   )
