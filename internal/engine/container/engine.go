@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
+	"github.com/cloister-dev/cloister/internal/lib/inotifylimit"
 )
 
 // Name is the name that selects this engine.
@@ -73,7 +74,7 @@ func New(ctx context.Context, cfg Config) (*Engine, error) {
 	if err := os.MkdirAll(e.blanks.Dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create runtime directory: %w", err)
 	}
-	if err := raiseInotifyLimits(); err != nil {
+	if err := inotifylimit.Raise(); err != nil {
 		e.log.WarnContext(ctx, "inotify limits not raised, so containers can exhaust those of root", slog.Any("err", err))
 	}
 	if _, err := e.List(ctx); err != nil { // adoption reserves the guests' IDs and CPUs

@@ -27,6 +27,8 @@ type record struct {
 	IDs        idRange         `json:"id_range"`
 	// Device is the loop device of the guest's disk.
 	Device string `json:"device"`
+	// RecordsMounts means that each of its volumes has a mountRecord. It is false for a guest that started before 0.5.
+	RecordsMounts bool `json:"records_mounts,omitempty"`
 }
 
 // guest is the in-memory state of a container.

@@ -2,7 +2,6 @@ package container
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,14 +12,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
-)
-
-// The inotify limits of one guest. The kernel also counts them against root, who created its user namespace.
-const (
-	guestInotifyInstances = 1024
-	guestInotifyWatches   = 1 << 20
-	// inotifyShares is the number of guests at their limits that root's limits must allow for.
-	inotifyShares = 1024
 )
 
 // Runc is the host's runc.
@@ -76,19 +67,6 @@ func atLeast(version string, major, minor int) bool {
 	var x, y int
 	_, err := fmt.Sscanf(version, "%d.%d", &x, &y)
 	return err == nil && (x > major || x == major && y >= minor)
-}
-
-// raiseInotifyLimits keeps guests from using up the limits of the host's own services.
-func raiseInotifyLimits() error {
-	raise := func(name string, least int64) error {
-		if n, err := readSysctl(name); err != nil || n >= least {
-			return err
-		}
-		return writeSysctl(name, strconv.FormatInt(least, 10))
-	}
-	return errors.Join(
-		raise("fs/inotify/max_user_instances", inotifyShares*guestInotifyInstances),
-		raise("fs/inotify/max_user_watches", inotifyShares*guestInotifyWatches))
 }
 
 func readSysctl(name string) (int64, error) {

@@ -89,7 +89,7 @@ func (e *Engine) Mount(_ context.Context, id types.SandboxID, m engine.Mount) er
 		return err
 	}
 	defer func() { _ = mount.Close() }() // the namespace has its own reference
-	return g.inTree(func(t tree) error { return t.attach(mount, m.Path) })
+	return e.attachVolume(g, mount, m.Path)
 }
 
 // PrepareHome implements engine.Chowner.

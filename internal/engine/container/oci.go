@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/inotifylimit"
 )
 
 // maxOpenFiles is the limit of a guest's processes, unless the daemon's is lower.
@@ -92,7 +93,7 @@ func syscallFilter() (*specs.LinuxSeccomp, error) {
 func namespaceLimits() specs.Hook {
 	return specs.Hook{Path: "/bin/sh", Args: []string{"sh", "-ec", fmt.Sprintf(
 		"cd "+stageProc+"/sys/user; echo 0 >max_user_namespaces; echo %d >max_inotify_instances; echo %d >max_inotify_watches",
-		guestInotifyInstances, guestInotifyWatches)}}
+		inotifylimit.GuestInstances, inotifylimit.GuestWatches)}}
 }
 
 func ociMounts(memoryBytes int64) []specs.Mount {

@@ -48,7 +48,7 @@ func (e *Engine) Start(ctx context.Context, spec engine.Spec) error {
 		e.ranges.release(ids)
 		return err
 	}
-	s := &startOp{e: e, spec: &spec, g: e.newGuest(spec.ID, record{Boot: e.boot, Limits: spec.Limits, IDs: ids})}
+	s := &startOp{e: e, spec: &spec, g: e.newGuest(spec.ID, record{Boot: e.boot, Limits: spec.Limits, IDs: ids, RecordsMounts: true})}
 	err = s.run(ctx)
 	s.close()
 	if err != nil {
@@ -96,6 +96,11 @@ func (s *startOp) run(ctx context.Context) error {
 	s.g.rec.PID, s.g.rec.StartTicks, s.g.rec.Device = pid, proc.Start, s.disk.Name()
 	s.g.watch()
 	e.cpus.started(id)
+	for i, m := range s.spec.Mounts {
+		if err := e.attachVolume(s.g, s.volumes[i], m.Path); err != nil {
+			return err
+		}
+	}
 	if err := e.cgroups.LimitCPU(id, s.spec.Limits.MilliCPU); err != nil {
 		return err
 	}
@@ -145,16 +150,6 @@ func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 	}
 	if err := mountRoot(s.image, s.disk, cmp.Or(s.rootMapping, s.mapping), s.spec.Volatile); err != nil {
 		return 0, err
-	}
-	root, err := os.Open(stageRoot)
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = root.Close() }() // read-only
-	for i, m := range s.spec.Mounts {
-		if err := (tree{root, ids}).attach(s.volumes[i], m.Path); err != nil {
-			return 0, err
-		}
 	}
 	if err := enterNetwork(s.spec.NetNS, ids); err != nil {
 		return 0, err

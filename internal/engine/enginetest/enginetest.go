@@ -80,6 +80,7 @@ func Run(t *testing.T, factory func(t *testing.T) Host) {
 		{"CheckpointRefused", testCheckpointRefused},
 		{"Mounts", with("mounts", testMounts)},
 		{"MountLater", testMountLater},
+		{"Unmount", testUnmount},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(t, factory(t)) })
 	}

@@ -97,6 +97,42 @@ func testMountLater(t *testing.T, m Host) {
 	wantNoGuests(t, m, e)
 }
 
+// testUnmount removes an initial mount and then a later one, through an engine that did not start the guest.
+func testUnmount(t *testing.T, m Host) {
+	t.Helper()
+	e, spec, dir := m.Open(t), m.StatefulSpec(t), t.TempDir()
+	if !slices.Contains(e.Caps().Capabilities, "mounts") {
+		return
+	}
+	spec.Mounts = []engine.Mount{{Dir: dir, Path: "/stays", Shared: true}, {Dir: dir, Path: "/data"}}
+	start(t, e, spec)
+	after, ok := m.Open(t).(interface {
+		engine.Mounter
+		engine.Unmounter
+	})
+	if !ok {
+		t.Fatal("the engine has the mounts capability but does not implement Unmounter")
+	}
+	for _, text := range []string{"first", "second"} {
+		ctx := timeoutContext(t)
+		if err := errors.Join(m.Write(t, spec, "/data/x", text), after.Unmount(ctx, spec.ID, "/data"), after.Unmount(ctx, spec.ID, "/data")); err != nil {
+			t.Fatalf("the %s mount: %v", text, err)
+		}
+		if got, _ := m.Read(t, spec, "/data/x"); got == text {
+			t.Errorf("the guest reads %q from a removed mount", got)
+		}
+		wantRead(t, m, spec, "/stays/x", text)
+		if err := after.Mount(ctx, spec.ID, spec.Mounts[1]); err != nil {
+			t.Fatalf("mount again: %v", err)
+		}
+	}
+	stop(t, e, spec.ID)
+	if err := after.Unmount(timeoutContext(t), m.IdleSpec(t).ID, "/data"); !errors.Is(err, errdefs.ErrNotFound) {
+		t.Errorf("an unknown guest: got %v, want ErrNotFound", err)
+	}
+	wantNoGuests(t, m, e)
+}
+
 func put(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

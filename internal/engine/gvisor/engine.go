@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"strings"
+	"sync"
 
 	"gvisor.dev/gvisor/runsc/config"
 
@@ -69,6 +70,8 @@ type Engine struct {
 	headroom headroom
 
 	guests *engine.Registry[guest, record]
+
+	inotifyRaised sync.Once
 }
 
 var (

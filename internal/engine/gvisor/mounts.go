@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/inotifylimit"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
 )
 
@@ -83,6 +85,7 @@ func (e *Engine) serveMounts(id types.SandboxID, list []engine.Mount, common mou
 	if len(list) == 0 {
 		return out, nil
 	}
+	e.allowWatches(list)
 	r := &mounts.Request{Dirs: make([]mounts.Dir, len(list)), Locks: locks}
 	defer func() {
 		if err != nil {
@@ -118,24 +121,40 @@ func (e *Engine) serveMounts(id types.SandboxID, list []engine.Mount, common mou
 		defer r.Close() // the server has duplicates
 		pid, err := e.launcher.serve(r)
 		if err == nil {
-			err = recordServer(e.bundle(id), pid)
+			err = recordServer(e.bundle(id), pid, list)
 		}
 		ready <- err
 	}()
 	return out, nil
 }
 
+// allowWatches raises the host's inotify limits before the first shared mount, whose server watches files for the guest.
+func (e *Engine) allowWatches(list []engine.Mount) {
+	if !slices.ContainsFunc(list, func(m engine.Mount) bool { return m.Shared }) {
+		return
+	}
+	e.inotifyRaised.Do(func() {
+		if err := inotifylimit.Raise(); err != nil {
+			e.log.Warn("inotify limits not raised, so watches in shared volumes can exhaust those of root", slog.Any("err", err))
+		}
+	})
+}
+
 // serverRecord is the name of a file in the guest's directory that records the PID and start time of a mount server. It is needed because the
-// server joins the guest's cgroup late, and holds the guest's locks until it exits.
+// server joins the guest's cgroup late, and holds the guest's locks until it exits. The file lists the mounts' paths, each followed by NUL.
 const serverRecord = "server-%d-%d"
 
-func recordServer(bundle string, pid int) error {
+func recordServer(bundle string, pid int, list []engine.Mount) error {
 	p, err := openProcess(pid, 0)
 	if err != nil {
 		return nil // it exited with its guest, which reports the reason
 	}
 	defer p.Close()
-	return os.WriteFile(filepath.Join(bundle, fmt.Sprintf(serverRecord, pid, p.Start)), nil, fileMode)
+	var paths []byte
+	for _, m := range list {
+		paths = append(paths, m.Path+"\x00"...)
+	}
+	return os.WriteFile(filepath.Join(bundle, fmt.Sprintf(serverRecord, pid, p.Start)), paths, fileMode)
 }
 
 // recordedServers returns the PIDs of a guest's live mount servers.

@@ -93,3 +93,20 @@ func TestSaveKeepsWhatThereWas(t *testing.T) {
 		}
 	})
 }
+
+func TestSavedFilesRetainNanoseconds(t *testing.T) {
+	g := newPageLab(t, newTestEnv(t)).withFiles(300)
+	g.want("put /tmp/file text", "<nil>")
+	g.want("symlink file /tmp/link", "<nil>")
+	saved, _ := g.save(t, g.e, g.spec.ID, engine.SaveSpec{Kind: engine.SaveFiles})
+	from, extracted := g.spec, t.TempDir()
+	from.ID, from.Checkpoint = types.NewSandboxID("testno"), g.snapshot()
+	_, err := g.e.ExtractFiles(testContext(t), from, extracted)
+	g.check(err)
+	for _, dir := range []string{saved, extracted} {
+		booted := g.clone(dir)
+		for _, path := range []string{"/p", "/tmp/file", "/tmp/link"} {
+			booted.want("modified "+path, g.ask("modified "+path))
+		}
+	}
+}

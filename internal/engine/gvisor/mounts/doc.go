@@ -1,7 +1,7 @@
 // Package mounts serves host directories to gVisor guests.
 //
 // It contains the mount server, a process that runs gVisor's file server for one sandbox. It also contains the sentry's side of what
-// gVisor's protocol lacks: host file locks and reliable flushes.
+// gVisor's protocol lacks: host file locks, reliable flushes, and inotify events for outside changes.
 //
 // # Mount server
 //

@@ -2,18 +2,17 @@ package mounts
 
 import (
 	"context"
-	"maps"
 	"sync/atomic"
 
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
-	"gvisor.dev/gvisor/pkg/sentry/vfs"
 	"gvisor.dev/gvisor/pkg/state"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // A guest that is loaded only for its files needs no volumes. gVisor would reopen each of their files and check its type, which a stand-in
-// server cannot know. Each checkpoint therefore has a loadHook, which runs before that and hides the volumes.
+// server cannot know. Each checkpoint therefore has a loadHook, which runs before that and hides the volumes. For any other guest,
+// it hides the files that are only watched.
 
 const loadHookKey = "cloister-mounts"
 
@@ -37,9 +36,16 @@ func (h *loadHook) StateSave(to state.Sink) { to.Save(0, &h.kernel) }
 // StateLoad implements state.SaverLoader.
 func (h *loadHook) StateLoad(_ context.Context, from state.Source) {
 	from.Load(0, &h.kernel)
-	if loadOnly.Load() {
-		from.AfterLoad(func() {
-			maps.DeleteFunc(*private.Filesystems.Of(h.kernel.VFS()), func(fs *vfs.Filesystem, _ struct{}) bool { return mountedAt(fs) != "" })
-		})
-	}
+	from.AfterLoad(func() {
+		all := *private.Filesystems.Of(h.kernel.VFS())
+		for fs := range all {
+			switch {
+			case mountedAt(fs) == "":
+			case loadOnly.Load():
+				delete(all, fs)
+			default:
+				hideIdleFiles(fs)
+			}
+		}
+	})
 }

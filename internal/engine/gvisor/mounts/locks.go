@@ -57,7 +57,7 @@ func parseLockRequest(name string) (r lockRequest, ok bool) {
 	return r, errors.Join(err1, err2, err3) == nil && start >= 0 && start <= end
 }
 
-// ownRules allows the system calls for locks, flushes and the assignment, which gVisor's file server does not need.
+// ownRules allows the system calls for locks, flushes, watches and the assignment, which gVisor's file server does not need.
 func ownRules() seccomp.SyscallRules {
 	return seccomp.MakeSyscallRules(map[uintptr]seccomp.SyscallRule{
 		unix.SYS_RECVMSG:   seccomp.PerArg{seccomp.EqualTo(controlSocket), seccomp.AnyValue{}, seccomp.EqualTo(unix.MSG_CMSG_CLOEXEC)},
@@ -70,6 +70,9 @@ func ownRules() seccomp.SyscallRules {
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_OFD_SETLK)},
 			seccomp.PerArg{seccomp.AnyValue{}, seccomp.EqualTo(unix.F_OFD_SETLKW)},
 		},
+		unix.SYS_INOTIFY_INIT1:     seccomp.MatchAll{},
+		unix.SYS_INOTIFY_ADD_WATCH: seccomp.MatchAll{},
+		unix.SYS_INOTIFY_RM_WATCH:  seccomp.MatchAll{},
 	})
 }
 
@@ -183,7 +186,7 @@ func (t *lockTable) execute(f *lockedFile, r lockRequest) error {
 		return t.beginWrite(f)
 	case endWrite:
 		return t.endWrite(f)
-	case findRegion, checkReclaim, flushFile, flushAll, dropStale: // handled by the caller
+	case findRegion, checkReclaim, flushFile, flushAll, dropStale, openEvents, watchFile, unwatchFile: // handled earlier
 	}
 	return unix.EINVAL
 }

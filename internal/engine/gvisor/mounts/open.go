@@ -38,6 +38,7 @@ func Install() {
 	state.Register((*mappedFile)(nil))
 	installFlushes()
 	installRemovals()
+	installWatches()
 	opening := func(read func(arch.SyscallArguments) openCall) func(kernel.SyscallFn) kernel.SyscallFn {
 		return func(call kernel.SyscallFn) kernel.SyscallFn {
 			return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
@@ -203,7 +204,7 @@ var reopened []*sharedFile
 const LostLock = "lock lost: "
 
 // Begin must be called before the guest runs. shared maps each mount path to whether others may change its files, which may differ from the
-// checkpoint. Begin reacquires the guest's locks. Its error names a file that another sandbox may have locked in the meantime.
+// checkpoint. Begin restores the guest's watches and locks. Its error names a file that another sandbox may have locked in the meantime.
 func Begin(k *kernel.Kernel, shared map[string]bool) error {
 	k.AddStateToCheckpoint(loadHookKey, &loadHook{k})
 	inUse.Store(len(shared) > 0)
@@ -213,6 +214,7 @@ func Begin(k *kernel.Kernel, shared map[string]bool) error {
 	ctx := k.SupervisorContext()
 	if len(shared) > 0 && k.GlobalInit() != nil { // the guest was restored
 		files = append(files, reshare(ctx, k, shared)...)
+		restoreWatches(k)
 	}
 	for i, f := range files {
 		taken, err := f.relock(ctx)

@@ -2,7 +2,6 @@ package mounts
 
 import (
 	"path"
-	"reflect"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
@@ -70,14 +69,11 @@ func servedParent(t *kernel.Task, dirfd int32, at hostarch.Addr) (dir vfs.Virtua
 
 // linkedChild returns the inode of a cached child that has further hard links, or nil. A lookup would cost each removal two more requests.
 func (d dentry) linkedChild(name string) any {
-	mu := private.GoferChildrenMu.Of(d.v)
-	mu.Lock()
-	defer mu.Unlock()
-	child := private.GoferChildren.Value(d.v).MapIndex(reflect.ValueOf(name))
-	if !child.IsValid() || child.IsNil() {
+	child, ok := d.child(name)
+	if !ok {
 		return nil
 	}
-	inode := dentry{child.Interface()}.inode()
+	inode := child.inode()
 	if private.GoferLinks.Of(inode).Load() < 2 || private.GoferMode.Of(inode).Load()&linux.S_IFMT == linux.S_IFDIR {
 		return nil
 	}

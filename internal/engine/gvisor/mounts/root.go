@@ -38,6 +38,9 @@ func pivotRoot(born []Dir) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("open %s: %w", openFiles, err)
 	}
+	if err := unix.Fchdir(fd); err != nil { // inotify takes only paths
+		return 0, fmt.Errorf("enter %s: %w", openFiles, err)
+	}
 	if err := unix.Unmount(openFiles, unix.MNT_DETACH); err != nil || len(born) == 0 {
 		return fd, err
 	}

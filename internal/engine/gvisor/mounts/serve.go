@@ -78,6 +78,7 @@ func startServer(arg string, join func(fd int)) (*lisafs.Server, error) {
 func (o *assignment) serve(fds []int, locks *lockTable) (*lisafs.Server, error) {
 	s := lisafs.NewServer()
 	locks.install(s)
+	installHostWatches(s)
 	if slices.ContainsFunc(o.Dirs, func(d Dir) bool { return d.StandIn }) {
 		installStandIn(s)
 	}

@@ -1,8 +1,6 @@
 package mounts
 
 import (
-	"path"
-
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
@@ -35,6 +33,8 @@ func (g *Guest) eachMount(do func(*tree, *vfs.Filesystem)) error {
 	k := g.kernel()
 	k.Pause()
 	defer k.Unpause()
+	watched.Lock() // the delivery of events changes dentries too
+	defer watched.Unlock()
 	return g.inRoot(func(t *tree) error {
 		for _, fs := range t.vfs.GetFilesystems() {
 			if mountedAt(fs) != "" {
@@ -99,15 +99,11 @@ func findDentries(fs *vfs.Filesystem, match func(dentry) bool) (found []dentry) 
 
 // walk visits the dentries in use at and below d.
 func (d dentry) walk(name string, visit func(name string, d dentry)) {
-	if !d.inUse() {
-		return
-	}
-	visit(name, d)
-	for base, child := range private.GoferChildren.Value(d.v).Seq2() {
-		if !child.IsNil() {
-			dentry{child.Interface()}.walk(path.Join(name, base.String()), visit)
+	d.walkUp(name, func(name string, d dentry, idle bool) {
+		if !idle {
+			visit(name, d)
 		}
-	}
+	})
 }
 
 func (d dentry) inUse() bool { return private.GoferRefs.Of(d.v).Load() > 0 }

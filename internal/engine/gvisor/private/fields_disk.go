@@ -53,6 +53,7 @@ var (
 	TmpfsInodesUsed = field[atomicbitops.Uint64](tmpfsFS, "inodesUsed")
 	TmpfsMaxPages   = field[uint64](tmpfsFS, "maxSizeInPages")
 	TmpfsPagesUsed  = field[atomicbitops.Uint64](tmpfsFS, "pagesUsed")
+	TmpfsExactTimes = field[bool](tmpfsFS, "tarNanosecondTimestamps")
 
 	TmpfsInode    = opaque(tmpfsDentry, "inode", "*inode")
 	TmpfsChildren = opaque(tmpfsDirectory, "childMap", "map[string]*dentry")

@@ -4,10 +4,12 @@ import (
 	"reflect"
 
 	"gvisor.dev/gvisor/pkg/sentry/control/controlapi"
+	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
@@ -23,6 +25,7 @@ type saver interface {
 // that knows nothing of records would otherwise save a disk without the packed files.
 type containerManager struct {
 	gvisor saver
+	kernel *kernel.Kernel
 	disk   *packed.Disk
 }
 
@@ -33,19 +36,32 @@ func replaceSaves(l *runscboot.Loader, disk *packed.Disk) *containerManager {
 		private.CallsByName.Value(calls).SetMapIndex(reflect.ValueOf(name), reflect.Value{})
 	}
 	private.CallsMu.Of(calls).Unlock()
-	m := &containerManager{gvisor: managerOf(l), disk: disk}
+	m := &containerManager{gvisor: managerOf(l), kernel: kernelOf(l), disk: disk}
 	calls.Register(m)
 	return m
 }
 
 // Checkpoint saves the kernel.
 func (m *containerManager) Checkpoint(opts *controlapi.SaveOpts, _ *struct{}) error {
-	return m.disk.Packed(func() error { return m.gvisor.Checkpoint(opts, nil) })
+	return m.disk.Packed(func() error {
+		return mounts.WithSavableWatches(func() error { return m.gvisor.Checkpoint(opts, nil) })
+	})
 }
 
 // FSSave saves only the files.
 func (m *containerManager) FSSave(args *sentryapi.FSSaveArgs, _ *struct{}) error {
 	return m.disk.Unpacked(func() error { return m.gvisor.FSSave(args, nil) })
+}
+
+// SetExactTimes serves sentryproto.CallExactTimes.
+func (m *containerManager) SetExactTimes(exact *bool, _ *struct{}) error {
+	for _, fs := range m.kernel.VFS().GetFilesystems() {
+		if private.TmpfsExactTimes.In(fs.Impl()) {
+			*private.TmpfsExactTimes.Of(fs.Impl()) = *exact
+		}
+		fs.DecRef(m.kernel.SupervisorContext())
+	}
+	return nil
 }
 
 // Records serves sentryproto.CallRecords.

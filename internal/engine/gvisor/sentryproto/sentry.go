@@ -17,6 +17,9 @@ const (
 	CallIsPaused = "Pauses.IsPaused"
 	// CallRecords is the control call that returns Records. Sentries before 0.4 lack it.
 	CallRecords = "containerManager.Records"
+	// CallExactTimes is the control call that sets whether saves of files retain nanoseconds. Unlike gVisor's flag, it also applies to a
+	// restored guest. Sentries before 0.5 lack it.
+	CallExactTimes = "containerManager.SetExactTimes"
 	// SharedMount is the value of gVisor's mount hint for a directory that others may change.
 	SharedMount = "shared"
 	// LoadOnlyAnnotation tells a sentry to load its checkpoint and never run the guest.

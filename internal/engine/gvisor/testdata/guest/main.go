@@ -262,6 +262,24 @@ func answer(cmd, arg string) string {
 	case "delete-watched": // how path
 		how, path, _ := strings.Cut(arg, " ")
 		return fmt.Sprint(deleteWatched(how, path))
+	case "watch": // path
+		return fmt.Sprint(watch(arg))
+	case "events":
+		return events()
+	case "cd":
+		return fmt.Sprint(os.Chdir(arg))
+	case "rename":
+		from, to, _ := strings.Cut(arg, " ")
+		return fmt.Sprint(os.Rename(from, to))
+	case "bind":
+		from, to, _ := strings.Cut(arg, " ")
+		return fmt.Sprint(syscall.Mount(from, to, "", syscall.MS_BIND, ""))
+	case "umount":
+		return fmt.Sprint(syscall.Unmount(arg, 0))
+	case "modified":
+		var st syscall.Stat_t
+		err := syscall.Lstat(arg, &st)
+		return fmt.Sprint(st.Mtim.Nano(), err)
 	case "change-file": // path
 		return fmt.Sprint(changeFile(arg))
 	case "disk": // check path
