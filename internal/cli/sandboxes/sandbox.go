@@ -28,7 +28,7 @@ func (sc sandboxCommands) sandboxCommand() *cobra.Command {
 			"  cloister sandbox kill inx8o7vmx4f993ay4qv0",
 	}, sc.sandboxList(), sc.sandboxShow(), sc.sandboxCreate(), sc.guestCommands().Exec(), sc.guestCommands().Shell(), sc.guestCommands().Copy(),
 		sc.sandboxSSH(), sc.sandboxForward(), sc.sandboxConnect(),
-		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxMount(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
+		sc.sandboxLogs(), sc.sandboxEgress(), sc.sandboxSetEgress(), sc.sandboxMount(), sc.sandboxUnmount(), sc.sandboxPorts(), sc.sandboxTimeout(), sc.sandboxPause(), sc.sandboxResume(),
 		sc.sandboxRestart(), sc.sandboxSnapshot(), sc.sandboxFork(), sc.sandboxRollback(), sc.sandboxRecover(), sc.sandboxCheckpointEvery(),
 		sc.sandboxRotateToken(), sc.sandboxKill())
 }

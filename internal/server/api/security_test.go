@@ -76,7 +76,7 @@ var effects = map[effect][]string{
 	},
 	changes: {
 		"POST /v1/sandboxes/{id}/timeout", "POST /v1/sandboxes/{id}/pause", "POST /v1/sandboxes/{id}/resume", "POST /v1/sandboxes/{id}/rollback", "PUT /v1/sandboxes/{id}/resources",
-		"POST /v1/sandboxes/{id}/recover", "POST /v1/sandboxes/{id}/restart", "POST /v1/sandboxes/{id}/rotate-token", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}",
+		"POST /v1/sandboxes/{id}/recover", "POST /v1/sandboxes/{id}/restart", "POST /v1/sandboxes/{id}/rotate-token", "DELETE /v1/sandboxes/{id}/files", "DELETE /v1/sandboxes/{id}/mounts", "DELETE /v1/sandboxes/{id}",
 		"POST /v2/sandboxes/{id}/connect", "POST /sandboxes/{id}/connect", "POST /sandboxes/{id}/timeout", "POST /sandboxes/{id}/refreshes", "POST /sandboxes/{id}/pause", "POST /sandboxes/{id}/resume", "DELETE /sandboxes/{id}",
 		"PUT /v1/sandboxes/{id}/egress", "PUT /sandboxes/{id}/network", "POST /secrets/{id}", "DELETE /secrets/{id}", "PUT /v1/secrets/{id}", "DELETE /v1/secrets/{id}",
 		"PATCH /v1/templates/{id}", "DELETE /v1/templates/{id}/tags/{tag}", "DELETE /v1/templates/{id}", "DELETE /v1/builds/{id}", "DELETE /v1/snapshots/{id}",

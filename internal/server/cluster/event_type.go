@@ -29,7 +29,7 @@ func sandboxEvents() []EventType {
 		{"timeout_set", "the sandbox's timeout was changed"},
 		{"egress_set", "the sandbox's outbound rules were changed"},
 		{"metadata_set", "the sandbox's metadata was changed"},
-		{"mounts_set", "a volume was added to the running sandbox, or removed again because its mount failed"},
+		{"mounts_set", "a mount was added to the running sandbox, or removed from it"},
 		{"tokens_rotated", "the sandbox's access and traffic tokens were rotated"},
 		{"out_of_memory", "the kernel killed a process in the sandbox for lack of memory"},
 		{"frozen", "the sandbox was frozen because it was exhausting its node's disk space or memory"},

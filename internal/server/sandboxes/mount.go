@@ -2,7 +2,11 @@ package sandboxes
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+
+	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -13,7 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
-// Mount mounts a volume in a running sandbox, for the rest of its lifetime. It is idempotent.
+// Mount mounts a volume in a running sandbox. It is idempotent.
 // Errors: ErrInvalid, ErrNotFound, ErrConflict if the sandbox is paused or its node cannot have the volume, ErrUnsupported, ErrUnavailable.
 func (c *Manager) Mount(ctx context.Context, id types.SandboxID, req volumes.MountRequest) (box types.Sandbox, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
@@ -50,6 +54,36 @@ func (c *Manager) Mount(ctx context.Context, id types.SandboxID, req volumes.Mou
 		err = cluster.MarkedAs(err, errdefs.ErrOutcomeUnknown)
 	}
 	return box, err
+}
+
+// Unmount removes the mount at a path from a running sandbox, which releases its volume.
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if the sandbox is paused or uses the mount, ErrUnsupported, ErrUnavailable.
+func (c *Manager) Unmount(ctx context.Context, id types.SandboxID, path string) (box types.Sandbox, err error) {
+	if box, err = c.Get(ctx, id); err != nil {
+		return box, err
+	}
+	if path, err = types.MountPath(path); err != nil {
+		return box, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, box.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline)) // the node may save a recovery point
+	defer cancel()
+	h, release, err := c.lockRunning(ctx, id, "remove a mount")
+	if err != nil {
+		return box, err
+	}
+	defer release()
+	if !slices.ContainsFunc(h.Sandbox.Volumes, func(m types.VolumeMount) bool { return m.Path == path }) {
+		return box, errdefs.NotFoundf("sandbox %s has no mount at %s", id, path)
+	}
+	node := h.Sandbox.NodeID
+	resp, err := h.Agent.UnmountVolume(ctx, &agentv1.UnmountVolumeRequest{Id: string(id), Path: path})
+	if connect.CodeOf(err) == connect.CodeUnimplemented && !connect.IsWireError(err) && !errors.Is(err, errdefs.ErrUnsupported) { // no such call
+		return box, errdefs.Unsupportedf("node %s runs an earlier version, which cannot remove a mount: upgrade it", c.cluster.Nodes.NameOf(node))
+	}
+	if err != nil {
+		return box, fmt.Errorf("unmount in sandbox %s: %w", id, wire.FromNode(node, err))
+	}
+	return c.cluster.IndexResponse(node, resp.GetSandbox())
 }
 
 // checkVolumes returns ErrUnsupported if the engine cannot mount one of the reserved volumes.

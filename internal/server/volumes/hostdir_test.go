@@ -137,3 +137,29 @@ func TestMountWhileRunning(t *testing.T) {
 		t.Errorf("a rejected mount has left a reservation: %v", err)
 	}
 }
+
+func TestUnmountReleasesTheVolume(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	makeVolume(t, c, volumes.Request{Name: "data"})
+	req := requestWithMounts(volumes.MountRequest{Volume: "data", Path: "/data"})
+	box := servertest.MustCreate(t, c, req)
+	unmount := func(path string, want error) {
+		t.Helper()
+		if now, err := c.Sandboxes.Unmount(t.Context(), box.ID, path); !errors.Is(err, want) || err == nil && len(now.Volumes) != 0 {
+			t.Errorf("unmount %s: %+v, %v; want %v", path, now.Volumes, err, want)
+		}
+	}
+	unmount("data", errdefs.ErrInvalid)
+	c.Node.Old = true
+	if _, err := c.Sandboxes.Unmount(t.Context(), box.ID, "/data"); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade it") {
+		t.Errorf("on an older node: %v", err)
+	}
+	c.Node.Old = false
+	unmount("/data/", nil)
+	unmount("/data", errdefs.ErrNotFound)
+	box = servertest.MustCreate(t, c, req)
+	if _, err := c.Sandboxes.Pause(t.Context(), box.ID, ""); err != nil {
+		t.Fatal(err)
+	}
+	unmount("/data", errdefs.ErrConflict)
+}

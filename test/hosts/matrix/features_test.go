@@ -19,7 +19,7 @@ const (
 
 // features returns new columns, each with its own state. They are checked in this order; the last one pauses the sandbox.
 func features() []feature {
-	return []feature{fromImageName(), mappedMemory(), manyFiles(), withVolume(), withLock(), withHostDir(), withLateMount(), inNetwork(), outboundRules(), injectedHeaders(), closedPorts(), tokens(), quota(), attachedCommand(), sshConnection(), idleTimeout()}
+	return []feature{fromImageName(), mappedMemory(), manyFiles(), withVolume(), withLock(), withHostDir(), withLateMount(), withRemovedMount(), inNetwork(), outboundRules(), injectedHeaders(), closedPorts(), tokens(), quota(), attachedCommand(), sshConnection(), idleTimeout()}
 }
 
 // mappedMemory pauses and resumes the sandbox once, so that its memory is in the files of a deleted checkpoint.

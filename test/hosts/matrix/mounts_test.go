@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
@@ -70,6 +71,35 @@ func withLateMount() feature {
 		check: func(t *testing.T, _, result *subject, e effect) {
 			t.Helper()
 			result.checkShares(t, name, dir+"/part", "/late", e)
+		},
+	}
+}
+
+// withRemovedMount deletes the volume too, which a reservation would prevent.
+func withRemovedMount() feature {
+	var name, dir string
+	return feature{
+		name: "removed mount",
+		request: func(t *testing.T, s *subject) {
+			t.Helper()
+			name, dir = s.offer(t)
+			s.request.VolumeMounts = append(s.request.VolumeMounts, volumeMount{name, "/removed"})
+		},
+		setup: func(t *testing.T, s *subject) {
+			t.Helper()
+			s.checkShares(t, name, dir, "/removed", unchanged)
+			_, err := s.api.UnmountVolume(t.Context(), s.ID, "/removed")
+			must(t, err)
+			must(t, s.api.DeleteVolume(t.Context(), name))
+		},
+		check: func(t *testing.T, _, result *subject, e effect) {
+			t.Helper()
+			if e == deleted {
+				return
+			}
+			if _, got := result.call(t, "read", "/removed/from-host"); !strings.Contains(got, "no such file") {
+				t.Errorf("reading from the removed mount: %q", got)
+			}
 		},
 	}
 }

@@ -1129,10 +1129,14 @@ export interface paths {
         put?: never;
         /**
          * Mount a volume in a running sandbox.
-         * @description The mount lasts for the sandbox's lifetime. Repeating the request has no effect.
+         * @description Repeating the request has no effect.
          */
         post: operations["mountVolume"];
-        delete?: never;
+        /**
+         * Remove a mount from a running sandbox.
+         * @description The volume and its files remain. Fails with 409 while a process uses the mount.
+         */
+        delete: operations["unmountVolume"];
         options?: never;
         head?: never;
         patch?: never;
@@ -8432,6 +8436,42 @@ export interface operations {
                 "application/json": components["schemas"]["VolumeMount"];
             };
         };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Sandbox"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            501: components["responses"]["NotImplemented"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    unmountVolume: {
+        parameters: {
+            query: {
+                /** @description Path of the mount in the sandbox. */
+                path: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
         responses: {
             /** @description OK */
             200: {

@@ -78,9 +78,16 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/mounts", Handle: h.mount, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "volumes"},
 			ID: "mountVolume", Summary: "Mount a volume in a running sandbox.",
-			Description: "The mount lasts for the sandbox's lifetime. Repeating the request has no effect.",
+			Description: "Repeating the request has no effect.",
 			Params:      []httpio.Param{sandboxParam},
 			Request:     httpio.JSONBody[client.VolumeMount](), Responses: httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
+		},
+		{
+			Method: "DELETE", Path: "/v1/sandboxes/{id}/mounts", Handle: h.unmount, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "volumes"},
+			ID: "unmountVolume", Summary: "Remove a mount from a running sandbox.",
+			Description: "The volume and its files remain. Fails with 409 while a process uses the mount.",
+			Params:      []httpio.Param{sandboxParam, httpio.QueryParam[string]("path", "Path of the mount in the sandbox.").Require()},
+			Responses:   httpio.OK[client.Sandbox](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
 			Method: "POST", Path: "/v1/sandboxes/{id}/pause", Handle: h.pause, Permission: rbac.UseProject,

@@ -151,6 +151,22 @@ func (h *sandboxHandler) mount(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusOK, h.toWire(box))
 }
 
+func (h *sandboxHandler) unmount(w http.ResponseWriter, r *http.Request) error {
+	id, err := sandboxID(r)
+	if err != nil {
+		return err
+	}
+	q, err := httpio.Query(r)
+	if err != nil {
+		return err
+	}
+	box, err := h.sandboxes.Unmount(r.Context(), id, q.Get("path"))
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, h.toWire(box))
+}
+
 // update changes the metadata.
 func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	id, err := sandboxID(r)
