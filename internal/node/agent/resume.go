@@ -11,6 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -88,7 +89,7 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 	if last := in.lastResume(); last.number != before && last.err != nil {
 		return false, last.err // a concurrent resume has just failed
 	}
-	err = sv.resumePaused(ctx, in, w)
+	err = sv.resumeOrBoot(ctx, in, w)
 	in.recordResume(err)
 	return err == nil, err
 }
@@ -171,6 +172,9 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 
 // asUnavailable turns the errors of a bad checkpoint or a full disk into ErrUnavailable, because they are not the caller's fault.
 func asUnavailable(err error) error {
+	if errors.Is(err, engine.ErrMountRequired) {
+		return errMountRemoved
+	}
 	if errors.Is(err, errdefs.ErrInvalid) || isNotFound(err) || errors.Is(err, syscall.ENOSPC) {
 		return errdefs.Unavailablef("%v", err)
 	}

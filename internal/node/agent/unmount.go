@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 
@@ -69,4 +70,19 @@ func (gs *guests) removeMount(ctx context.Context, in *instance, path string) er
 		}
 	}
 	return nil
+}
+
+// errMountRemoved is the error of a resume from a recovery point that precedes the removal of a mount.
+var errMountRemoved = errdefs.Unavailablef("its saved processes need a mount that was removed, so it can only boot from its files")
+
+// resumeOrBoot is resumePaused, which it repeats with only the files after errMountRemoved.
+//
+// Preconditions: the caller holds in.op.
+func (sv *saver) resumeOrBoot(ctx context.Context, in *instance, w *resumeSpec) error {
+	err := sv.resumePaused(ctx, in, w)
+	if !errors.Is(err, errMountRemoved) || in.record().State != types.StatePaused {
+		return err
+	}
+	w.cold = true
+	return sv.resumePaused(ctx, in, w)
 }

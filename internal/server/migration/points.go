@@ -63,7 +63,7 @@ func (p *copyPlan) hasCopy(r *types.Replica) bool {
 // sameSettings compares the condition and the settings that a recovery must not revert, and that can change while a sandbox runs.
 func sameSettings(a, b *types.Sandbox) bool {
 	return a.AwaitsRecovery() == b.AwaitsRecovery() && a.Interrupted == b.Interrupted && a.AutoPause == b.AutoPause && a.AllowInternet == b.AllowInternet && a.EndAt.IsZero() == b.EndAt.IsZero() &&
-		reflect.DeepEqual(a.Egress, b.Egress) && reflect.DeepEqual(a.Metadata, b.Metadata)
+		reflect.DeepEqual(a.Egress, b.Egress) && reflect.DeepEqual(a.Metadata, b.Metadata) && slices.Equal(a.Volumes, b.Volumes)
 }
 
 // isSuperseded reports whether a node has a newer recorded recovery point than the checkpoint.

@@ -141,7 +141,8 @@ func TestMountWhileRunning(t *testing.T) {
 func TestUnmountReleasesTheVolume(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	makeVolume(t, c, volumes.Request{Name: "data"})
-	req := requestWithMounts(volumes.MountRequest{Volume: "data", Path: "/data"})
+	req := requestWithMounts()
+	req.Volumes = []volumes.MountRequest{{Volume: "data", Path: "/data"}}
 	box := servertest.MustCreate(t, c, req)
 	unmount := func(path string, want error) {
 		t.Helper()
