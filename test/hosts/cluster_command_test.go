@@ -96,7 +96,7 @@ func countWithOwnClients(t *testing.T, m *harness.Machine, id string) (finish fu
 
 // TestCommandsSurviveMaintenance runs fifty SDK commands while their nodes are restarted, drained, cut off and upgraded.
 func TestCommandsSurviveMaintenance(t *testing.T) {
-	c := harness.NewCluster(t, harness.Shape{Nodes: 1, Hidden: 1})
+	c := harness.NewCluster(t, harness.Shape{Nodes: 1, Hidden: 1, Flags: []string{"--node-down-after", "1m"}}) // a busy host restarts slowly
 	one, two := c.Nodes[0], c.Nodes[1]
 	mustRun(t, c.Server, "volume", "create", "data") // its sandbox is paused for a move
 	finishOwn := countWithOwnClients(t, c.Server, strings.TrimSpace(mustRun(t, c.Server, "sandbox", "create", "--timeout", "15m", "--volume", "data:/data")))
@@ -109,7 +109,7 @@ func TestCommandsSurviveMaintenance(t *testing.T) {
 		for _, fault := range []func(){
 			func() { full.Signal(syscall.SIGKILL); full.Again() },
 			func() { full.Signal(syscall.SIGTERM); full.Use(next); full.Again() },
-			func() { c.Lab.Isolate(full); <-time.After(3 * time.Second); c.Lab.Heal() },
+			func() { c.Lab.Isolate(full); <-time.After(12 * time.Second); c.Lab.Heal() }, // longer than the keepalives allow
 		} {
 			fault()
 			since := time.Now()
@@ -180,10 +180,9 @@ func TestCommandsEnd(t *testing.T) {
 		_, _ = out.ReadString('\n')
 		end()
 		said, _ := io.ReadAll(out)
-		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 {
+		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 || strings.Contains(string(said), "protocol error") {
 			t.Errorf("%v: %s", err, said)
 		}
-		t.Logf("%s", said)
 	}
 }
 

@@ -77,11 +77,16 @@ func (c *Conn) Open(ctx context.Context, s client.Sandbox, user string) (*Guest,
 		return nil, err
 	}
 	hc := &http.Client{Transport: &guestTransport{next: c.http.Transport, token: s.AccessToken, user: user}}
-	return &Guest{
-		Sandbox: s, URL: base, http: hc, api: c.API,
-		process: processconnect.NewProcessClient(&http.Client{Transport: &resume.Transport{Next: hc.Transport, Final: neverStarted}}, base, connect.WithReadMaxBytes(maxMessage)),
-		files:   filesystemconnect.NewFilesystemClient(hc, base, connect.WithReadMaxBytes(maxMessage)),
-	}, nil
+	g := &Guest{Sandbox: s, URL: base, http: hc, api: c.API, files: filesystemconnect.NewFilesystemClient(hc, base, connect.WithReadMaxBytes(maxMessage))}
+	resuming := &resume.Transport{Next: hc.Transport, Final: neverStarted, Waiting: g.reportReconnect}
+	g.process = processconnect.NewProcessClient(&http.Client{Transport: resuming}, base, connect.WithReadMaxBytes(maxMessage))
+	return g, nil
+}
+
+func (g *Guest) reportReconnect() {
+	if g.Notify != nil {
+		g.Notify(fmt.Sprintf("sandbox %s is unreachable; reconnecting for up to %.0f minutes", g.Sandbox.ID, resume.Timeout.Minutes()))
+	}
 }
 
 // neverStarted reports whether a new command failed before it reached the proxy, as it does with wrong settings.

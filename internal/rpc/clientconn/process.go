@@ -121,8 +121,11 @@ func (s *session) cut(ctx context.Context, err error) error {
 	case fate != nil:
 		return fmt.Errorf("%w; the command was terminated with it", fate)
 	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return fmt.Errorf("the connection to sandbox %s was closed; the command continues, unless the sandbox was restarted or rolled back", s.guest.Sandbox.ID)
+	}
 	if err != nil {
-		return fmt.Errorf("the connection to sandbox %s was lost, and the command may continue: %w", s.guest.Sandbox.ID, startError(err))
+		return fmt.Errorf("the connection to sandbox %s was lost: %w", s.guest.Sandbox.ID, startError(err))
 	}
 	return fmt.Errorf("sandbox %s closed the connection before the command exited", s.guest.Sandbox.ID)
 }

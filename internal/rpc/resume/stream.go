@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 const (
@@ -128,6 +129,9 @@ func (s *stream) fill() {
 // reconnect replaces a broken body. It calls Connect, whose events are encoded like those of Start.
 func (s *stream) reconnect() bool {
 	_ = s.body.Close()
+	if s.call.Waiting != nil {
+		defer time.AfterFunc(usualWait, s.call.Waiting).Stop()
+	}
 	empty := []byte{0, 0, 0, 0, 0}
 	if strings.Contains(s.call.request.Header.Get("Content-Type"), "json") {
 		empty = []byte{0, 0, 0, 0, 2, '{', '}'}

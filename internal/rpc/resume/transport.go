@@ -17,6 +17,7 @@ import (
 
 const (
 	ackTimeout = 10 * time.Second
+	usualWait  = 10 * time.Second
 	maxDelay   = 500 * time.Millisecond
 )
 
@@ -35,6 +36,8 @@ type Transport struct {
 	Ready func(ctx context.Context) bool
 	// Final reports whether the failure of a first attempt is left to the caller. It may be nil.
 	Final func(r *http.Request, err error) bool
+	// Waiting, if set, is called when a stream has been interrupted for longer than a restart usually takes.
+	Waiting func()
 }
 
 // RoundTrip implements http.RoundTripper.
