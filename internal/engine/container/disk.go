@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
+	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
 	"github.com/cloister-dev/cloister/internal/lib/loopdev"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
@@ -65,14 +65,8 @@ func (e *Engine) createDisk(ctx context.Context, id types.SandboxID, from string
 
 // growDisk grows the file system of an unmounted disk to its size. A mounted one would need CAP_SYS_RESOURCE, which some hosts lack.
 func growDisk(ctx context.Context, path string) error {
-	const corrected = 1                                           // e2fsck's exit code, as after the replay of a journal
-	check := exec.CommandContext(ctx, "e2fsck", "-f", "-p", path) //nolint:gosec // the engine's own file
-	out, err := check.CombinedOutput()
-	if err == nil || check.ProcessState.ExitCode() == corrected {
-		out, err = exec.CommandContext(ctx, "resize2fs", "-f", path).CombinedOutput() //nolint:gosec // as above
-	}
-	if err != nil {
-		return fmt.Errorf("grow the disk: %w: %.300s", err, out)
+	if err := jail.GrowExt4(ctx, path); err != nil {
+		return fmt.Errorf("grow the disk: %w", err)
 	}
 	return nil
 }

@@ -44,6 +44,7 @@ type Engine struct {
 
 	blanks guestdisk.Blanks
 	images imageDevices
+	armor  appArmor
 	ranges idRanges
 	cpus   *cpuAssignments
 	guests *engine.Registry[guest, record]
@@ -70,7 +71,7 @@ func New(ctx context.Context, cfg Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.runc = runc
+	e.runc, e.armor.list, e.armor.log = runc, loadedProfiles, e.log
 	if err := os.MkdirAll(e.blanks.Dir, dirMode); err != nil {
 		return nil, fmt.Errorf("create runtime directory: %w", err)
 	}

@@ -22,7 +22,8 @@ func Check(ctx context.Context) (Runc, error) {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
 	if release := unix.ByteSliceToString(uts.Release[:]); !atLeast(release, 5, 19) {
-		return Runc{}, errdefs.Unsupportedf("containers need Linux 5.19 or later, and this host has %s: install a newer kernel", release)
+		return Runc{}, errdefs.Unsupportedf("containers need Linux 5.19 or later, and this host has %s: "+
+			"use Debian 12, Ubuntu 24.04, RHEL 10 or later, or the HWE kernel of Ubuntu 22.04; RHEL 9 has no such kernel", release)
 	}
 	if n, err := readSysctl("user/max_user_namespaces"); err != nil || n == 0 {
 		return Runc{}, errdefs.Unsupportedf("containers need user namespaces, which this host has disabled: set the sysctl user.max_user_namespaces to 65536")
@@ -46,10 +47,13 @@ func Check(ctx context.Context) (Runc, error) {
 	return findRunc(ctx)
 }
 
+// runcRemedy also covers distributions that package only crun.
+const runcRemedy = "install the runc package or, if there is none as on RHEL 10, the binary from github.com/opencontainers/runc/releases"
+
 func findRunc(ctx context.Context) (Runc, error) {
 	path, err := exec.LookPath("runc")
 	if err != nil {
-		return Runc{}, errdefs.Unsupportedf("containers need runc: install the runc package")
+		return Runc{}, errdefs.Unsupportedf("containers need runc: %s", runcRemedy)
 	}
 	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // from PATH
 	if err != nil {
@@ -57,7 +61,7 @@ func findRunc(ctx context.Context) (Runc, error) {
 	}
 	r := Runc{Path: path}
 	if _, err := fmt.Sscanf(string(out), "runc version %s", &r.Version); err != nil || !atLeast(r.Version, 1, 1) {
-		return Runc{}, errdefs.Unsupportedf("containers need runc 1.1 or later, and %s reports %.40q: upgrade the runc package", path, out)
+		return Runc{}, errdefs.Unsupportedf("containers need runc 1.1 or later, and %s reports %.40q: %s", path, out, runcRemedy)
 	}
 	return r, nil
 }

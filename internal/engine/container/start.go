@@ -145,6 +145,7 @@ func (s *startOp) close() {
 // spawn mounts the guest's files and runs runc. It changes the calling thread's namespaces permanently.
 func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 	id, ids := s.spec.ID, s.g.rec.IDs
+	profile := s.e.armor.profile(ctx) // needs the host's files
 	if err := enterStage(); err != nil {
 		return 0, err
 	}
@@ -158,6 +159,7 @@ func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	oci.Process.ApparmorProfile = profile
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}

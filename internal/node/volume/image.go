@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
 	"github.com/cloister-dev/cloister/internal/node/volume/netfs"
 )
 
@@ -151,20 +152,10 @@ func errShrink(size, has int64) error {
 
 // enlarge grows a file system to fill its disk.
 func enlarge(ctx context.Context, disk string) error {
-	err := runTool(ctx, "e2fsck", "-f", "-p", disk) // resize2fs requires it
-	if err == nil || repaired(err) {
-		err = runTool(ctx, "resize2fs", disk)
-	}
-	if err != nil {
+	if err := jail.GrowExt4(ctx, disk); err != nil {
 		return errdefs.Conflictf("grow its file system: %v", err)
 	}
 	return nil
-}
-
-// repaired reports whether e2fsck's exit status means that it corrected errors.
-func repaired(err error) bool {
-	ended, ok := errors.AsType[*exec.ExitError](err)
-	return ok && ended.ExitCode() == 1
 }
 
 // Unmount unmounts the volumes in a directory, so that it can be removed.
