@@ -183,7 +183,7 @@ const (
 
 // maintainTemplate builds the default template. It rebuilds it for a new node if the last copy was on a node that has left.
 func (d bootstrap) maintainTemplate(ctx context.Context) error {
-	seen := make(map[types.NodeID]bool)
+	seen := make(map[string]bool)
 	err := d.prepareTemplate(ctx)
 	for err == nil && sleepUntil(ctx, time.Now().Add(firstNodePollInterval)) {
 		nodes := d.server.Cluster.Nodes.List(time.Now())
@@ -192,7 +192,7 @@ func (d bootstrap) maintainTemplate(ctx context.Context) error {
 		}
 		known := len(seen)
 		for i := range nodes {
-			seen[nodes[i].ID] = true
+			seen[string(nodes[i].ID)+nodes[i].Projects.String()] = true // a node that is no longer dedicated counts as new
 		}
 		if _, _, deleted := d.server.Templates.ResolveBuild(ctx, d.cfg.DefaultTemplate); len(seen) > known && deleted == nil {
 			err = d.prepareTemplate(ctx)

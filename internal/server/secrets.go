@@ -13,6 +13,8 @@ type secretSet struct {
 	agents, clients, uploads []byte
 	// copies encrypts objects in the bucket. It is nil without a bucket.
 	copies []byte
+	// grants is for transfers between nodes.
+	grants []byte
 	// factors is for the second factors of users. It is nil without a user store.
 	factors []byte
 	// volumes is for volume access tokens. It is nil without a volume store.
@@ -33,6 +35,7 @@ func readSecrets(ctx context.Context, cfg *Config) (secretSet, error) {
 		{"second-factors", "the second factor secret", &out.factors},
 		{"volume-files", "the volume token secret", &out.volumes},
 		{"machine-keys", "the VM key secret", &out.vms},
+		{"transfer-grants", "the transfer grant secret", &out.grants},
 		{"bucket-copies", "the bucket encryption secret", &out.copies},
 	} {
 		if s.to == &out.factors && cfg.Users == nil || s.to == &out.volumes && cfg.Volumes == nil || s.to == &out.vms && cfg.VMs == nil {

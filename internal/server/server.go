@@ -207,6 +207,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Cluster, err = cluster.New(ctx, cluster.Config{
 		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
 		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Lost: cfg.lostSandboxes(), Points: cfg.documents("recovery-points"), Nodes: known, Settings: wanted, CopySecret: keys.copies,
+		GrantSecret: keys.grants,
 	})
 	if err != nil {
 		return nil, err

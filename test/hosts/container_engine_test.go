@@ -5,11 +5,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -135,6 +137,19 @@ func TestContainerEngine(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(l.trusted.DataDir(), "node", "container", id)); !os.IsNotExist(err) {
 		t.Errorf("the disk of the killed sandbox: %v", err)
 	}
+
+	t.Log("only an administrator ends the dedication")
+	l.trusted.Signal(syscall.SIGTERM)
+	l.trusted.Again()
+	l.Wait("the node without its setting", func(ctx context.Context) bool {
+		n, err := l.Node(ctx, l.trusted)
+		return err == nil && n.State == "ready" && !slices.Contains(n.Engines, types.EngineContainer.NodeCapability())
+	})
+	l.cli("node", "cordon", l.Nodes[0].Name)
+	l.refused("dedicated", "sandbox", "create")
+	l.cli("node", "allow", l.trusted.Name, "--all")
+	l.cli("sandbox", "create")
+	l.Wait("the audit entry", func(context.Context) bool { return strings.Contains(l.cli("audit", "ls"), "allowed-projects") })
 }
 
 func TestContainersOnAServerNeedConsent(t *testing.T) {

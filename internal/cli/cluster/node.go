@@ -28,7 +28,7 @@ func (nc nodeCommands) nodeCommand() *cobra.Command {
 			"on this node alone.",
 		Example: "  cloister node ls\n  sudo cloister node --detach",
 	},
-		nc.nodeList(), nc.nodeShow(), nc.nodeLabel(), nc.nodeTaint(), nc.nodeCordon(), nc.nodeUncordon(), nc.nodeDrain(), nc.nodeEvacuate(), nc.nodeRemove())
+		nc.nodeList(), nc.nodeShow(), nc.nodeLabel(), nc.nodeTaint(), nc.nodeAllow(), nc.nodeCordon(), nc.nodeUncordon(), nc.nodeDrain(), nc.nodeEvacuate(), nc.nodeRemove())
 	return nc.runsRole(c)
 }
 
@@ -231,9 +231,7 @@ func (nc nodeCommands) printNode(n client.Node) error {
 			command.Row(w, "recent failures", strconv.FormatFloat(n.Failures, 'f', 1, 64))
 		}
 		command.Row(w, "engines", strings.Join(n.Engines, ","))
-		if len(n.ContainerProjects) > 0 {
-			command.Row(w, "dedicated to", strings.Join(n.ContainerProjects, ","))
-		}
+		printDedication(w, &n)
 		command.Row(w, "version", n.Version)
 		command.Row(w, "system", n.Architecture+", "+n.Kernel)
 		command.Row(w, "registered", n.RegisteredAt.Local().Format(time.DateTime))

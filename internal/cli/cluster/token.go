@@ -66,7 +66,7 @@ func launchLine(token string) string {
 }
 
 func (cc clusterCommands) tokenCreate() *cobra.Command {
-	role, ttl, uses, replace := "node", time.Hour, 1, false
+	role, ttl, uses, replace, allowed := "node", time.Hour, 1, false, ""
 	c := &cobra.Command{
 		Use:   "create",
 		Short: "Create a join token and print the join command",
@@ -83,7 +83,7 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, err := cn.API.CreateJoinToken(c.Context(), client.CreateJoinTokenRequest{Role: role, TTLSeconds: int64(ttl / time.Second), Uses: &uses, Replace: replace})
+			t, err := cn.API.CreateJoinToken(c.Context(), client.CreateJoinTokenRequest{Role: role, TTLSeconds: int64(ttl / time.Second), Uses: &uses, Replace: replace, AllowedProjects: allowed})
 			if err != nil {
 				return cn.Check(err)
 			}
@@ -94,6 +94,7 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 	config.DurationVar(c.Flags(), &ttl, "ttl", ttl, "lifetime of the token, from 1s to 720h")
 	c.Flags().IntVar(&uses, "uses", uses, "number of hosts that can join with the token; 0 for no limit")
 	c.Flags().BoolVar(&replace, "replace", false, "let a host replace a down node or server of the same name; a node's paused sandboxes are\nrecovered from their replicas, and the node is removed")
+	c.Flags().StringVar(&allowed, "allow", "", "the only `projects` that the joining nodes may serve, separated by commas")
 	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"node", "proxy", "server"}, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }

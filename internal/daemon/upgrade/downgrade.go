@@ -116,7 +116,7 @@ func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]
 	if err := local(cfg.DataDir, rotatedPath).call(ctx, http.MethodGet, nil, nil, &d.rotated); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
 		return nil, fmt.Errorf("check the downgrade: %w", err)
 	}
-	for _, check := range []func(context.Context) error{d.checkCluster, d.checkVMs, d.checkRules, d.checkVolumes, d.checkSandboxes, d.checkGVisor} {
+	for _, check := range []func(context.Context) error{d.checkCluster, d.checkDedications, d.checkVMs, d.checkRules, d.checkVolumes, d.checkSandboxes, d.checkGVisor} {
 		if err := check(ctx); err != nil {
 			return nil, fmt.Errorf("check the downgrade: %w", err)
 		}
@@ -132,6 +132,18 @@ func (d *downgrade) checkCluster(ctx context.Context) error {
 	d.add(5, st.ImageFormat >= types.ImageFormat, Loss{Kind: "cluster", Effect: "cannot fetch its newer images from other nodes or the bucket; rebuild their templates afterwards"})
 	d.add(3, st.RestorePending, Loss{Kind: "cluster", Effect: "deletes the snapshots that are newer than the restored backup"})
 	return errors.Join(statusErr, err)
+}
+
+func (d *downgrade) checkDedications(ctx context.Context) error {
+	nodes, nodesErr := d.api.ListNodes(ctx)
+	for _, n := range nodes {
+		d.add(5, len(n.AllowedProjects) > 0, Loss{Kind: "node", Name: n.Name, Effect: "chooses its own projects, and can fetch other projects' data from its peers"})
+	}
+	tokens, err := d.api.ListJoinTokens(ctx)
+	for _, t := range tokens {
+		d.add(5, len(t.AllowedProjects) > 0 && t.State == "valid", Loss{Kind: "join token", Name: t.ID, Effect: "admits nodes for all projects; revoke it first"})
+	}
+	return errors.Join(nodesErr, err)
 }
 
 func restricts(l *client.EgressLists) bool { return l != nil && len(l.Allow)+len(l.Deny) > 0 }

@@ -107,7 +107,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 		Node: rg.node, Sandboxes: artifactUsers{rg}, Journal: d.Journal, Images: d.Images, Checkpoints: d.Snapshots, Log: d.Logger,
 	})
 	a.artifacts.Transfers = transfer.New(transfer.Config{
-		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, Bucket: d.Bucket, Holds: &a.artifacts.Holds, Incremental: a.guests.incremental.Load,
+		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, MemberOf: d.MemberOf, Bucket: d.Bucket, Holds: &a.artifacts.Holds, Incremental: a.guests.incremental.Load,
 		Needed: a.artifacts.RecordImage, Retains: a.retainsImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
 		Admit: rg.checkCheckpoint,
 	})

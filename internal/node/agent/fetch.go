@@ -16,16 +16,17 @@ import (
 type sourceRequest interface {
 	GetPeers() []*agentv1.Peer
 	GetBucket() bool
+	GetSealed() bool
 	GetKeys() map[string][]byte
 }
 
 func sourcesOf(r sourceRequest) transfer.Sources {
-	return transfer.Sources{Peers: peersOf(r.GetPeers()), Bucket: r.GetBucket(), Keys: r.GetKeys()}
+	return transfer.Sources{Peers: peersOf(r.GetPeers()), Bucket: r.GetBucket(), Keys: r.GetKeys(), Sealed: r.GetSealed()}
 }
 
 func peersOf(list []*agentv1.Peer) (peers []transfer.Peer) {
 	for _, p := range list {
-		peers = append(peers, transfer.Peer{Node: types.NodeID(p.GetNodeId()), Address: p.GetAddress()})
+		peers = append(peers, transfer.Peer{Node: types.NodeID(p.GetNodeId()), Address: p.GetAddress(), Grant: p.GetGrant()})
 	}
 	return peers
 }

@@ -16,7 +16,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	rpclink "github.com/cloister-dev/cloister/internal/rpc/link"
 )
 
 // The fake's images are only names. Images that are transferred between nodes are in realImages.
@@ -135,7 +137,7 @@ func (w *peerNetwork) add(nodes ...*node) (out []*agentv1.Peer) {
 	return out
 }
 
-func (w *peerNetwork) DialPeer(_ context.Context, id types.NodeID, _ string) (net.Conn, error) {
+func (w *peerNetwork) DialPeer(ctx context.Context, id types.NodeID, _ string) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dials++
@@ -144,7 +146,7 @@ func (w *peerNetwork) DialPeer(_ context.Context, id types.NodeID, _ string) (ne
 		return nil, errdefs.NotFoundf("node %s is not known", id)
 	}
 	near, far := net.Pipe()
-	srv := &http.Server{Handler: n.Artifacts()}
+	srv := &http.Server{Handler: n.Artifacts(), BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) }}
 	if w.wrap != nil {
 		srv.Handler = w.wrap(srv.Handler)
 	}
@@ -210,4 +212,14 @@ func (n *node) recordOf(id types.SandboxID) journal.Record {
 		n.m.t.Fatalf("sandbox %s is not on the node", id)
 	}
 	return in.record()
+}
+
+// dialsAs identifies the node that dials, as its certificate would.
+type dialsAs struct {
+	transfer.Peers
+	node types.NodeID
+}
+
+func (d dialsAs) DialPeer(ctx context.Context, id types.NodeID, address string) (net.Conn, error) {
+	return d.Peers.DialPeer(rpclink.WithMember(ctx, types.Member{Role: types.RoleNode, ID: string(d.node)}), id, address)
 }

@@ -100,6 +100,7 @@ func (a *reporter) takeSecret(ctx context.Context, secret []byte) error {
 func (a *reporter) takeSettings(resp *nodev1.RegisterResponse) {
 	a.guests.egressCA.Store(resp.GetEgressCa())
 	a.serverHonorsProjects.Store(resp.GetHonorsProjects())
+	a.artifacts.Transfers.SetGrantKey(resp.GetGrantKey(), resp.GetRequireGrants())
 	a.artifacts.SetEpoch(resp.GetEpoch())
 	a.guests.images.SetFormat(resp.GetImageFormat())
 	if a.cfg.RequireKVM != nil {

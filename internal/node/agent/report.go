@@ -201,6 +201,7 @@ func (a *reporter) sendReports(ctx context.Context, reg *registration) error {
 func (a *reporter) applyResponse(resp *nodev1.ReportResponse) {
 	a.guests.incremental.Store(resp.GetCheckpointFormat() >= types.CheckpointFormat)
 	a.guests.images.SetFormat(resp.GetImageFormat())
+	a.artifacts.Transfers.RequireGrants(resp.GetRequireGrants())
 	a.setServerEnforces(resp.GetDecides().AsDuration())
 	a.evacuator.observe(resp.GetEvacuation())
 	if a.cordoned.Swap(resp.GetCordoned()) != resp.GetCordoned() {

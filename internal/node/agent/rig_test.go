@@ -36,6 +36,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
+	rpclink "github.com/cloister-dev/cloister/internal/rpc/link"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
@@ -152,10 +153,10 @@ func (m *testHost) load() *node {
 	}
 	others := m.peers
 	if others == nil && m.near != nil {
-		others = m.near
+		others = dialsAs{m.near, j.NodeID()}
 	}
 	a, err := New(m.cfg, Deps{
-		Local: local, RememberSecret: m.remember,
+		Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
 		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(store), Server: m.server,
 		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries,
 	})

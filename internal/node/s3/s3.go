@@ -177,13 +177,19 @@ func (b *Bucket) Copy(ctx context.Context, from, to string, key []byte) error {
 
 // Get reads a file from an offset on. It also finds an unencrypted file when key is set. It returns ErrNotFound if there is none.
 func (b *Bucket) Get(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error) {
-	if key == nil {
-		return b.get(ctx, name, from)
-	}
-	body, err := b.get(ctx, name+sealedSuffix, sealedOffset(from))
+	body, err := b.GetSealed(ctx, name, from, key)
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return b.get(ctx, name, from)
 	}
+	return body, err
+}
+
+// GetSealed is Get for a file that must be encrypted. Without a key, it returns ErrNotFound.
+func (b *Bucket) GetSealed(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error) {
+	if key == nil {
+		return nil, errdefs.NotFoundf("no key was given for %s", name)
+	}
+	body, err := b.get(ctx, name+sealedSuffix, sealedOffset(from))
 	if err != nil {
 		return nil, err
 	}

@@ -39,6 +39,8 @@ func bucketImage(digest, name string) string {
 type bucketOrigin struct {
 	store Bucket
 	keys  map[string][]byte
+	// sealed is Sources.Sealed.
+	sealed bool
 }
 
 func (b *bucketOrigin) String() string { return "the bucket" }
@@ -48,9 +50,17 @@ func (b *bucketOrigin) document(ctx context.Context, of, name string, limit int)
 	return b.read(ctx, name, b.keys[of], limit)
 }
 
+// open opens an object. Images and chunks are verified by their digests, and the files of a checkpoint only by their encryption.
+func (b *bucketOrigin) open(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error) {
+	if b.sealed && (strings.HasPrefix(name, "checkpoints/") || strings.HasPrefix(name, bucketShared)) {
+		return b.store.GetSealed(ctx, name, from, key)
+	}
+	return b.store.Get(ctx, name, from, key)
+}
+
 // read returns a whole object.
 func (b *bucketOrigin) read(ctx context.Context, name string, key []byte, limit int) ([]byte, error) {
-	body, err := b.store.Get(ctx, name, 0, key)
+	body, err := b.open(ctx, name, 0, key)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +82,7 @@ func (b *bucketOrigin) openCheckpoint(ctx context.Context, id string, at checkpo
 	}
 	c := &chain{from: at.Frames, open: func(name string, from int64) (io.ReadCloser, error) {
 		object, key := b.object(&head.Manifest, name)
-		body, err := b.store.Get(ctx, object, from, key)
+		body, err := b.open(ctx, object, from, key)
 		if err != nil {
 			return nil, err
 		}
@@ -172,7 +182,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		}
 		defer release()
 	}
-	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys}
+	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys, sealed: len(keys[id]) > 0}
 	old, err := b.head(ctx, id)
 	switch {
 	case err == nil && old.Manifest.CreatedAt.Equal(held.Manifest.CreatedAt):

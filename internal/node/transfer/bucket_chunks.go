@@ -41,7 +41,7 @@ func (b *bucketOrigin) chunkObject(m *checkpoint.Manifest, c checkpoint.Chunk) (
 }
 
 func (b *bucketOrigin) openChunkIndex(ctx context.Context, m *checkpoint.Manifest, name string) (io.ReadCloser, error) {
-	body, err := b.store.Get(ctx, bucketSave(m.ID, "files/"+name+".index"), 0, b.keys[m.ID])
+	body, err := b.open(ctx, bucketSave(m.ID, "files/"+name+".index"), 0, b.keys[m.ID])
 	if err != nil {
 		return nil, err
 	}

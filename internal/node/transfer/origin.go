@@ -29,12 +29,19 @@ type Sources struct {
 	Bucket bool
 	// Keys are the bucket's encryption keys, by checkpoint ID and image digest.
 	Keys map[string][]byte
+	// Sealed rejects a checkpoint in the bucket that is not encrypted with its key. Any node can write such a one.
+	Sealed bool
+
+	// checkpoint is set while a checkpoint and its image are fetched.
+	checkpoint string
 }
 
 // Peer is another node.
 type Peer struct {
 	Node    types.NodeID
 	Address string
+	// Grant is the server's permission to fetch from it.
+	Grant string
 }
 
 // None reports whether there are no sources.
@@ -64,11 +71,11 @@ func (t *Transfers) origins(s Sources) []origin {
 	var out []origin
 	for _, p := range s.Peers {
 		if t.cfg.Peers != nil && p.Node != t.cfg.Node {
-			out = append(out, &peer{peers: t.cfg.Peers, Peer: p})
+			out = append(out, &peer{peers: t.cfg.Peers, Peer: p, checkpoint: s.checkpoint})
 		}
 	}
 	if s.Bucket && t.cfg.Bucket != nil {
-		out = append(out, &bucketOrigin{store: t.cfg.Bucket, keys: s.Keys})
+		out = append(out, &bucketOrigin{store: t.cfg.Bucket, keys: s.Keys, sealed: s.Sealed})
 	}
 	return out
 }

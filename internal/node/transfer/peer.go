@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/rpc/grant"
 )
 
 // dialTimeout limits connecting to a peer.
@@ -28,6 +29,8 @@ const maxSmallHead = 1 << 10
 type peer struct {
 	Peer
 	peers Peers
+	// checkpoint is the one whose grant also covers its image, if any.
+	checkpoint string
 }
 
 func (p *peer) String() string { return "node " + string(p.Node) }
@@ -107,6 +110,8 @@ func (p *peer) request(ctx context.Context, path string, query url.Values, post 
 	if err != nil {
 		return nil, nil, errdefs.Invalidf("build the request to %s for %.200q: %v", p, path, err)
 	}
+	req.Header.Set(grant.Header, p.Grant)
+	req.Header.Set(checkpointHeader, p.checkpoint)
 	resp, err := transport.RoundTrip(req) //nolint:bodyclose // closed by the returned reader
 	if err != nil {
 		return nil, nil, p.connError(err)

@@ -47,22 +47,26 @@ var statuses = []struct {
 	{errdefs.ErrUnavailable, http.StatusServiceUnavailable},
 }
 
-// Handler serves this node's images and checkpoints to other nodes that know their names, which they get from the server. guest streams the
+// Handler serves this node's images and checkpoints to other nodes that have the server's grant. guest streams the
 // guest of the departing sandbox {id} with the given generation, with SendGuest. describe precedes it.
 func (t *Transfers) Handler(
 	guest func(w http.ResponseWriter, r *http.Request, generation int64) error, describe func(r *http.Request, generation int64) (GuestInfo, error),
 ) http.Handler {
 	mux := http.NewServeMux()
-	handle := func(pattern string, send func(w http.ResponseWriter, r *http.Request) error) {
+	handle := func(pattern string, needs rule, send func(w http.ResponseWriter, r *http.Request) error) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			out := &stallWriter{ResponseWriter: w, control: http.NewResponseController(w), timeout: stallTimeout}
-			if err := send(out, r); err != nil {
+			err := t.authorize(r, needs)
+			if err == nil {
+				err = send(out, r)
+			}
+			if err != nil {
 				t.writeError(out, r, err)
 			}
 		})
 	}
-	serve := func(pattern, number string, send func(w http.ResponseWriter, r *http.Request, n int64) error) {
-		handle(pattern, func(w http.ResponseWriter, r *http.Request) error {
+	serve := func(pattern, number string, needs rule, send func(w http.ResponseWriter, r *http.Request, n int64) error) {
+		handle(pattern, needs, func(w http.ResponseWriter, r *http.Request) error {
 			n, err := strconv.ParseInt(r.URL.Query().Get(number), 10, 64)
 			if err != nil || n < 0 {
 				return errdefs.Invalidf("%s: expected a number", number)
@@ -70,17 +74,17 @@ func (t *Transfers) Handler(
 			return send(w, r, n)
 		})
 	}
-	handle("GET /images/{digest}/index", t.sendIndex)
-	handle("GET /images/{digest}/retained", t.sendRetained)
-	handle("POST /images/{digest}/ranges", t.sendRanges)
-	handle("GET /checkpoints/{id}/index", t.withFile(sendChunkIndex))
-	handle("POST /checkpoints/{id}/chunks", t.withFile(sendChunks))
-	serve("GET /images/{digest}", "from", t.sendImage)
-	serve("GET /checkpoints/{id}", "from", t.sendCheckpoint)
-	serve("GET /sentries/{key}", "from", t.sendSentry)
-	serve("GET /guests/{id}", "generation", guest)
-	serve("POST /guests/{id}", "generation", guest)
-	serve("GET /guests/{id}/shared", "generation", func(w http.ResponseWriter, r *http.Request, generation int64) error {
+	handle("GET /images/{digest}/index", t.imageRule, t.sendIndex)
+	handle("GET /images/{digest}/retained", retentionRule, t.sendRetained)
+	handle("POST /images/{digest}/ranges", t.imageRule, t.sendRanges)
+	handle("GET /checkpoints/{id}/index", checkpointRule, t.withFile(sendChunkIndex))
+	handle("POST /checkpoints/{id}/chunks", checkpointRule, t.withFile(sendChunks))
+	serve("GET /images/{digest}", "from", t.imageRule, t.sendImage)
+	serve("GET /checkpoints/{id}", "from", checkpointRule, t.sendCheckpoint)
+	serve("GET /sentries/{key}", "from", sentryRule, t.sendSentry)
+	serve("GET /guests/{id}", "generation", guestRule, guest)
+	serve("POST /guests/{id}", "generation", guestRule, guest)
+	serve("GET /guests/{id}/shared", "generation", guestRule, func(w http.ResponseWriter, r *http.Request, generation int64) error {
 		info, err := describe(r, generation)
 		if err != nil {
 			return err

@@ -34,6 +34,8 @@ type Config struct {
 	Checkpoints Checkpoints
 	// Peers connects to other nodes. It is nil if there are none.
 	Peers Peers
+	// MemberOf identifies the caller of a request. If it is nil, callers are unknown.
+	MemberOf func(context.Context) (types.Member, bool)
 	// Bucket stores checkpoints so that they survive the loss of a node. It may be nil.
 	Bucket Bucket
 	// Sentries has the binaries that checkpoints need. If it is nil, none are transferred.
@@ -89,6 +91,8 @@ type Peers interface {
 type Bucket interface {
 	Put(ctx context.Context, name string, r io.Reader, size int64, key []byte) error
 	Get(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error)
+	// GetSealed is Get without the fallback to an unencrypted file.
+	GetSealed(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error)
 	Copy(ctx context.Context, from, to string, key []byte) error
 	List(ctx context.Context, prefix string) ([]string, error)
 	Remove(ctx context.Context, name string) error
@@ -100,6 +104,7 @@ type Transfers struct {
 	log      *slog.Logger
 	inFlight flight.Group[string, int64] // transfers in flight; the value is the bytes transferred
 	unseeded unseeded
+	access   access
 	storing  keylock.Set[string] // by the oldest entry of a lineage
 
 	// incoming is the disk space in bytes that the open guest streams need.
@@ -107,7 +112,9 @@ type Transfers struct {
 }
 
 // New returns Transfers of a node.
-func New(cfg Config) *Transfers { return &Transfers{cfg: cfg, log: cfg.Logger} }
+func New(cfg Config) *Transfers {
+	return &Transfers{cfg: cfg, log: cfg.Logger, access: access{known: make(chan struct{})}}
+}
 
 // Run deletes abandoned partial downloads until ctx is done, and then cancels all transfers.
 func (t *Transfers) Run(ctx context.Context) {
@@ -141,6 +148,7 @@ func (t *Transfers) Checkpoint(ctx context.Context, id string, from Sources, rep
 	if err := checkpoint.CheckID(id); err != nil {
 		return m, 0, err
 	}
+	from.checkpoint = id
 	m, err = t.cfg.Checkpoints.Get(id)
 	if isNotFound(err) {
 		moved, err = t.once(ctx, "checkpoint "+id, func(ctx context.Context) (int64, error) {

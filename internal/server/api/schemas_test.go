@@ -176,6 +176,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.JoinToken]():                 "Token",
 	reflect.TypeFor[client.JoinTokenUse]():              "TokenUse",
 	reflect.TypeFor[client.UpdateNetworkRequest]():      "UpdateNetwork",
+	reflect.TypeFor[client.AllowProjectsRequest]():      "AllowProjects",
 	reflect.TypeFor[client.UpdateNodeRequest]():         "UpdateNode",
 	reflect.TypeFor[client.UpdateProjectRequest]():      "UpdateProject",
 	reflect.TypeFor[client.UpdateTemplateRequest]():     "UpdateTemplate",

@@ -50,6 +50,8 @@ type Config struct {
 	Settings map[types.NodeID]types.NodeSettings
 	// CopySecret derives the encryption keys of objects in the bucket. It is nil if there is no bucket.
 	CopySecret []byte
+	// GrantSecret derives the keys of the grants for transfers between nodes.
+	GrantSecret []byte
 }
 
 // Cluster is the server's view of the cluster. It is safe for concurrent use.
@@ -66,6 +68,8 @@ type Cluster struct {
 	ImageFormat atomic.Int64
 	// BackupCreatedAt is the time of the backup of a pending restore. It is zero if that is unknown, and is set before requests are served.
 	BackupCreatedAt time.Time
+	// VolumeOf returns the record of a volume. It may be nil, and is set before requests are served.
+	VolumeOf func(types.VolumeID) (types.Volume, bool)
 
 	Index *Index
 	Nodes *NodeTable
@@ -102,9 +106,10 @@ type Cluster struct {
 	agents Agents
 	stored Stored
 	// lookups rate-limits the node queries for IDs that are not in the index.
-	lookups    *rate.Limiter
-	copySecret []byte
-	creations  creations
+	lookups     *rate.Limiter
+	copySecret  []byte
+	grantSecret []byte
+	creations   creations
 }
 
 // NewSandboxLocks returns locks whose waits fail with ErrUnavailable.
@@ -124,7 +129,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 		Index: newIndex(cfg.Limits.EndedFor, cfg.Limits.EndedMax), Nodes: newNodeTable(cfg.Policy, cfg.Random, cfg.Limits),
 		Records: newRecords(), Locks: NewSandboxLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
 		History: cfg.History, Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents,
-		agents: cfg.Agents, stored: cfg.Stored, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret,
+		agents: cfg.Agents, stored: cfg.Stored, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret, grantSecret: cfg.GrantSecret,
 	}
 	c.Index.routes, c.Nodes.routes = c.Routes, c.Routes
 	c.Quotas, c.VMs = c.Index.quotas, newVMTable(c.Routes)

@@ -26,7 +26,7 @@ func (c *Cluster) Create(ctx context.Context, room *Reservation, msg *agentv1.Cr
 	if lacks {
 		msg = proto.CloneOf(msg)
 		msg.Peers, msg.Bucket = c.Nodes.Peers(node, what), c.Limits.Bucket
-		msg.Keys = c.CopyKeys(msg.GetImageDigest(), msg.GetCheckpointId())
+		msg.Keys, msg.Sealed = c.CopyKeys(msg.GetImageDigest()), true // the bucket has no genuine checkpoint of a template
 	}
 	box, err := c.CreateAt(ctx, room, msg)
 	switch {

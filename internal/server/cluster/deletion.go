@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
+	"github.com/cloister-dev/cloister/internal/rpc/grant"
 )
 
 type automaticKey struct{}
@@ -40,10 +41,11 @@ func (c *Cluster) IsGone(id types.SandboxID) bool {
 	return !known || c.Nodes.IsReporting(id.Node())
 }
 
-// gatedAgent passes the commands that delete a node's data through MayDelete.
+// gatedAgent passes the commands that delete a node's data through MayDelete, and adds grants to those that name peers.
 type gatedAgent struct {
 	agentv1connect.AgentServiceClient
 	cluster *Cluster
+	node    types.NodeID
 }
 
 func gated[Request, Response any](ctx context.Context, c *Cluster, req *Request, call func(context.Context, *Request) (*Response, error)) (*Response, error) {
@@ -62,7 +64,7 @@ func (a gatedAgent) Forget(ctx context.Context, req *agentv1.ForgetRequest) (*ag
 }
 
 func (a gatedAgent) EvictImage(ctx context.Context, req *agentv1.EvictImageRequest) (*agentv1.EvictImageResponse, error) {
-	return gated(ctx, a.cluster, req, a.AgentServiceClient.EvictImage)
+	return gated(ctx, a.cluster, granted(a, req, grant.Retention(req.GetImageDigest())), a.AgentServiceClient.EvictImage)
 }
 
 func (a gatedAgent) RemoveCheckpoint(ctx context.Context, req *agentv1.RemoveCheckpointRequest) (*agentv1.RemoveCheckpointResponse, error) {

@@ -104,6 +104,7 @@ func memberEvents() []EventType {
 		{"node_suspect", "a node missed heartbeats and receives no new sandboxes"},
 		{"node_down", "a node is down; its paused sandboxes are recovered on other nodes"},
 		{"node_labelled", "a node's labels were changed"},
+		{"node_dedicated", "the projects that a node requests or may serve were changed"},
 		{"node_tainted", "a node's taints were changed"},
 		{"node_cordoned", "a node was cordoned and receives no new sandboxes"},
 		{"node_uncordoned", "a node was uncordoned and receives new sandboxes again"},

@@ -22,7 +22,10 @@ func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.Fet
 	if req.Peers == nil {
 		req.Peers = c.Nodes.Peers(node, what)
 	}
-	req.Bucket, req.Keys = c.Limits.Bucket, c.CopyKeys(what)
+	req.Bucket, req.Sealed, req.Keys = c.Limits.Bucket, true, c.CopyKeys(req.GetImageDigest())
+	if req.GetReplica() { // the bucket has no other genuine checkpoints
+		req.Keys = c.CopyKeys(what)
+	}
 	if _, err := agent.Fetch(ctx, req); err != nil {
 		return fmt.Errorf("node %s: fetch %s: %w", node, what, wire.FromNode(node, err))
 	}

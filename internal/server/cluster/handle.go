@@ -19,7 +19,7 @@ func (c *Cluster) Agent(node types.NodeID) (agentv1connect.AgentServiceClient, e
 	if !ok {
 		return nil, errdefs.Unavailablef("node %s is not connected", c.Nodes.NameOf(node))
 	}
-	return gatedAgent{a, c}, nil
+	return gatedAgent{a, c, node}, nil
 }
 
 // pollInterval is the polling interval for a sandbox in a transient state.

@@ -36,6 +36,9 @@ func (c *Cluster) SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.
 // IndexResponse indexes the sandbox in a node's response and returns it.
 func (c *Cluster) IndexResponse(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, error) {
 	box, err := c.SandboxFromWire(node, w)
+	if err == nil {
+		err = c.CheckClaims(&box)
+	}
 	if err != nil {
 		return types.Sandbox{}, fmt.Errorf("read the response of node %s: %w", node, err)
 	}

@@ -152,7 +152,11 @@ func (f *NodeTable) Lacks(id types.NodeID, what string) bool {
 func (f *NodeTable) Peers(to types.NodeID, what string) []*agentv1.Peer {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return asPeers(f.otherHolders(to, what), maxPeers)
+	sources := f.sourcesFor(to, what)
+	if len(sources) == 0 {
+		sources = f.ownersOf(to, what)
+	}
+	return asPeers(sources, maxPeers)
 }
 
 // BeginEviction returns the request to evict an image that a node has reported as unused. It returns nil unless the given number of other
@@ -161,7 +165,7 @@ func (f *NodeTable) Peers(to types.NodeID, what string) []*agentv1.Peer {
 func (f *NodeTable) BeginEviction(id types.NodeID, digest string, copies int) *agentv1.EvictImageRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	others := slices.DeleteFunc(f.otherHolders(id, digest), func(m *nodeEntry) bool { return m.settings.Cordoned })
+	others := slices.DeleteFunc(f.sourcesFor(id, digest), func(m *nodeEntry) bool { return m.settings.Cordoned })
 	stays := len(others) < copies
 	f.setImage(id, digest, stays)
 	m := f.members[id]
@@ -377,6 +381,8 @@ type nodeSummary struct {
 	Taints   []types.Taint
 	Engines  []string
 	Projects types.Dedication
+	// Reach is types.Node.Reach.
+	Reach types.Dedication
 }
 
 // Summaries returns a summary of every node.
@@ -390,6 +396,7 @@ func (f *NodeTable) Summaries(now time.Time) []nodeSummary {
 		out = append(out, nodeSummary{
 			ID: view.ID, Compat: m.compat, Ready: m.state == types.NodeReady, Schedulable: !m.cordoned(), Leaving: m.load.Evacuation >= agentv1.Evacuation_EVACUATION_LEAVING, Lost: f.isLost(m, now), LowDisk: m.load.LowDisk,
 			Has: view.Images, Load: m.load.UsedDisk + float64(m.load.Sandboxes)/(1+float64(m.load.Sandboxes)), Labels: m.labels, Taints: m.settings.Taints, Engines: view.Engines, Projects: view.Projects,
+			Reach: m.record.Reach(),
 		})
 	}
 	return out

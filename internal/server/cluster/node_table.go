@@ -141,6 +141,7 @@ type NodeTable struct {
 	configured scheduler.Policy
 	stored     bool
 	random     scheduler.Source
+	audiences  func(what string) []types.Dedication
 	members    map[types.NodeID]*nodeEntry
 	// views is the scheduler's input. at maps each node to its index in views.
 	views []scheduler.Node
@@ -164,7 +165,7 @@ func newNodeTable(policy scheduler.Policy, random scheduler.Source, limits Limit
 	return &NodeTable{
 		policy: policy, configured: policy, random: random, limits: limits,
 		members: make(map[types.NodeID]*nodeEntry), at: make(map[types.NodeID]int), sticky: newStickyCache(),
-		holders: make(map[string]map[types.NodeID]struct{}), Clocks: newClocks(),
+		holders: make(map[string]map[types.NodeID]struct{}), Clocks: newClocks(), audiences: func(string) []types.Dedication { return nil },
 		roomChanged: func() {}, lastReservation: rand.Uint64() >> 1, //nolint:gosec // not a secret
 	}
 }
@@ -213,6 +214,7 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 // refresh updates the scheduler's view of a node. A nil images leaves the node's images unchanged. It requires mu.
 func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 	m := f.members[id]
+	m.applyDedication()
 	f.routes.setNode(types.NodeRoute{
 		ID: id, Address: m.record.Address, Down: m.state == types.NodeDown && (m.epoch != 0 || m.overdue), Unheard: !m.seenSinceStart,
 	})

@@ -284,6 +284,8 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 	if err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("list templates for %s: %w", m, err))
 	}
+	reach := ms.cluster.Nodes.RecordOf(types.NodeID(m.ID)).Reach() // a node can claim any image
+	all = slices.DeleteFunc(all, func(t types.Template) bool { return !templates.MayStore(reach, &t) })
 	resp := &clusterv1.TemplatesResponse{}
 	if resp.Ceilings, err = json.Marshal(ms.cluster.Ceilings.All()); err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("encode outbound ceilings: %w", err))

@@ -167,6 +167,7 @@ func (ms *Manager) join(ctx context.Context, req *clusterv1.JoinRequest) (*clust
 	}
 	now := time.Now().UTC()
 	ask.Member.KeyFingerprint, ask.Member.Certificates, ask.Member.JoinedAt = cert.key, []store.Certificate{cert.record()}, now
+	ask.Member.Projects = ms.inherited(ask.Member.Name)
 	if err := ms.claimName(ctx, ask, now); err != nil {
 		return nil, err
 	}

@@ -47,6 +47,8 @@ type Token struct {
 	RevokedAt time.Time
 	// Ancestors is the chain of ancestor key IDs, ending with the creator.
 	Ancestors []string
+	// Projects are the only projects that its nodes may serve; empty for all.
+	Projects types.Dedication
 	// State is "valid", "expired", "used" or "revoked".
 	State  string
 	UsedBy []TokenUse
@@ -73,6 +75,8 @@ type TokenRequest struct {
 	// Ancestors is the chain of ancestor key IDs, ending with the caller's.
 	Ancestors []string
 
+	// Projects are the only projects that its nodes may serve; empty for all.
+	Projects types.Dedication
 	// byLaunchToken marks a token for a host that knows the launch token.
 	byLaunchToken bool
 }
@@ -106,7 +110,7 @@ func (ms *Manager) CreateToken(ctx context.Context, req TokenRequest) (CreatedTo
 		return CreatedToken{}, fmt.Errorf("create join token: %w", err)
 	}
 	now := time.Now().UTC()
-	kept := store.Token{ID: id, Role: req.Role, Hash: hash, Uses: uses, Replace: req.Replace, Ancestors: req.Ancestors, ByLaunchToken: req.byLaunchToken, CreatedAt: now, ExpiresAt: now.Add(req.TTL)}
+	kept := store.Token{ID: id, Role: req.Role, Hash: hash, Uses: uses, Replace: req.Replace, Projects: req.Projects, Ancestors: req.Ancestors, ByLaunchToken: req.byLaunchToken, CreatedAt: now, ExpiresAt: now.Add(req.TTL)}
 	if err := ms.admission.tokens.CreateToken(ctx, kept); err != nil {
 		return CreatedToken{}, fmt.Errorf("create join token: %w", err)
 	}
@@ -134,6 +138,8 @@ func (r *TokenRequest) check() (uses int, err error) {
 		return 0, errdefs.Invalidf("uses %d: a server token grants all secrets of the cluster, so it admits one host; create one token for each server", uses)
 	case r.Replace && r.Role == types.RoleProxy:
 		return 0, errdefs.Invalidf("replace applies only to nodes and servers, not to a %s", r.Role)
+	case len(r.Projects) > 0 && r.Role != types.RoleNode:
+		return 0, errdefs.Invalidf("allowed projects apply only to nodes, not to a %s", r.Role)
 	case r.TTL < MinTokenTTL || r.TTL > MaxTokenTTL:
 		return 0, errdefs.Invalidf("ttl %s: must be %s to %s", r.TTL, MinTokenTTL, MaxTokenTTL)
 	case uses < 0 || uses > store.MaxTokenUses:
@@ -174,7 +180,7 @@ func (ms *Manager) RevokeToken(ctx context.Context, id string) error {
 func tokenFrom(t store.Token, now time.Time) Token {
 	out := Token{
 		ID: t.ID, Role: t.Role, Uses: t.Uses, Used: t.Used, Replace: t.Replace, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt, RevokedAt: t.RevokedAt, State: TokenValid,
-		Ancestors: t.Ancestors,
+		Ancestors: t.Ancestors, Projects: t.Projects,
 	}
 	switch {
 	case !t.RevokedAt.IsZero():

@@ -149,6 +149,9 @@ func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpo
 	if id == "" {
 		return errdefs.Unsupportedf("node %s cannot describe replica %s: upgrade the node", mg.cluster.Nodes.NameOf(node), checkpoint)
 	}
+	if of, _ := wire.ParsePauseID(checkpoint); of != id || !mg.cluster.Nodes.RecordOf(node).Reach().Serves(types.ParseProject(box.GetProject())) {
+		return errdefs.Deniedf("node %s may not have replica %s", mg.cluster.Nodes.NameOf(node), checkpoint)
+	}
 	if live, ok := mg.cluster.Index.Get(id); ok && !live.State.Ended() {
 		return errdefs.Conflictf("sandbox %s is %s, so replica %s is outdated", id, live.State, checkpoint)
 	}

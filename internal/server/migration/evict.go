@@ -212,6 +212,9 @@ func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest 
 	if err != nil {
 		return false, err
 	}
+	if !e.cluster.Nodes.Supplies(node, "", digest) { // other projects must not depend on its upload
+		return true, nil
+	}
 	key := e.cluster.CopyKeys(digest)[digest]
 	_, err = agent.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key})
 	e.cluster.Nodes.InvalidateBucketImages()

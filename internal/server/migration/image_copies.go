@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -84,8 +85,9 @@ func unusedImages(images map[string]bool, all []types.Template) map[string]bool 
 // listBucket lists the copies through a random node that supports that, and records the listing.
 func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, map[string]bool, error) {
 	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
+	trusted := slices.ContainsFunc(mg.cluster.Nodes.Schedulable(), func(id types.NodeID) bool { return len(mg.cluster.Nodes.RecordOf(id).Reach()) == 0 })
 	for _, i := range rand.Perm(len(nodes)) { //nolint:gosec // the order only avoids a faulty node
-		if !nodes[i].Ready {
+		if !nodes[i].Ready || trusted && len(nodes[i].Reach) > 0 {
 			continue
 		}
 		copies, err := mg.listImageCopies(ctx, nodes[i].ID)

@@ -241,8 +241,8 @@ func (mg *Migrator) chooseTargets(box *types.Sandbox, ask *scheduler.Request) ([
 
 // prefetch fetches the image on the first target that can get it, and drops the targets before that one.
 func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
-	if len(mg.cluster.Nodes.Holders(t.Sandbox.ImageDigest)) == 0 {
-		return nil // its build was deleted, so the target gets the image from the source, with the sandbox
+	if len(mg.cluster.Nodes.Suppliers(t.Sandbox.ImageDigest)) == 0 {
+		return nil // as after the deletion of its build: the target gets the image from the source, with the sandbox
 	}
 	var last error
 	for len(t.targets) > 0 {
@@ -352,6 +352,9 @@ func (mg *Migrator) receive(ctx context.Context, t *transfer) error {
 func (mg *Migrator) receiveAt(ctx context.Context, t *transfer, to types.NodeID) error {
 	agent, err := mg.cluster.Agent(to)
 	if err != nil {
+		return err
+	}
+	if err := mg.cluster.CheckParcel(t.parcel.GetSandbox(), t.Sandbox.ID, t.Sandbox.Project); err != nil {
 		return err
 	}
 	size, runs := t.Sandbox.Resources, t.Sandbox.State != types.StatePaused

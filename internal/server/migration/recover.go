@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
@@ -73,7 +74,7 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 // mergeCopies adds the copies that a concurrent job has recorded for the same pause.
 func mergeCopies(r, recorded *types.Replica) {
 	if recorded.Generation == r.Generation && recorded.Checkpoint == r.Checkpoint {
-		r.Bucket = r.Bucket || recorded.Bucket
+		r.Bucket, r.Sealed = r.Bucket || recorded.Bucket, r.Sealed || recorded.Sealed
 		r.Holders = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Holders, recorded.Holders))))
 	}
 }
@@ -201,7 +202,7 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 		mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "image of a lost sandbox not fetched", slog.String("sandbox_id", string(r.ID)), cluster.NodeAttr(r.Home), cluster.ErrAttr(err))
 	}
 	box, indexed := mg.cluster.Index.Get(r.ID)
-	req := &agentv1.ReceiveRequest{CheckpointId: r.Checkpoint, Bucket: r.Bucket, Generation: r.Generation, Keys: mg.cluster.CopyKeys(r.Checkpoint, r.ImageDigest)}
+	req := &agentv1.ReceiveRequest{CheckpointId: r.Checkpoint, Bucket: r.Bucket, Sealed: r.Sealed, Generation: r.Generation, Keys: mg.cluster.CopyKeys(r.Checkpoint, r.ImageDigest)}
 	if r.Sandbox != nil {
 		req.Lost, req.StayEnded = wire.SandboxToWire(onArrival(&r)), true
 	}
@@ -214,8 +215,8 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 		req.Peers = append(req.Peers, mg.cluster.Nodes.Peer(h))
 	}
 	if !indexed || box.NodeID != r.Home || box.Generation < r.Generation {
-		if _, err = agent.Receive(ctx, req); err != nil && !errors.Is(wire.FromNode(r.Home, err), errdefs.ErrConflict) {
-			return fmt.Errorf("recover sandbox %s on node %s: %w", r.ID, r.Home, wire.FromNode(r.Home, err))
+		if err := mg.receiveReplica(ctx, agent, &r, req); err != nil {
+			return fmt.Errorf("recover sandbox %s on node %s: %w", r.ID, r.Home, err)
 		}
 		if _, err = mg.arrive(ctx, r.ID, r.Home, r.Generation); err != nil {
 			return err
@@ -230,6 +231,21 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 	}
 	mg.cluster.Records.SetReplica(r.ID, nil)
 	return mg.cluster.Points.Delete(ctx, r.ID)
+}
+
+// receiveReplica has a node receive a sandbox, unless it has done so, and checks the description that the former node stored with it.
+func (mg *Migrator) receiveReplica(ctx context.Context, agent agentv1connect.AgentServiceClient, r *types.Replica, req *agentv1.ReceiveRequest) error {
+	resp, err := agent.Receive(ctx, req)
+	box := resp.GetSandbox()
+	if errors.Is(wire.FromNode(r.Home, err), errdefs.ErrConflict) {
+		var got *agentv1.GetResponse
+		got, err = agent.Get(ctx, &agentv1.GetRequest{Id: string(r.ID)})
+		box = got.GetSandbox()
+	}
+	if err != nil || r.Project == "" { // records before 0.4 name no project
+		return wire.FromNode(r.Home, err)
+	}
+	return mg.cluster.CheckParcel(box, r.ID, types.ParseProject(r.Project))
 }
 
 // recoveryCause describes why a paused sandbox was recovered away from a node.

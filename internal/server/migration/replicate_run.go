@@ -313,7 +313,7 @@ func (mg *Migrator) deleteReplicaRecord(ctx context.Context, r types.Replica) er
 func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 	r := types.Replica{
 		ID: j.box.ID, Home: j.box.NodeID, Generation: j.box.Generation, Checkpoint: j.box.Checkpoint, ImageDigest: j.box.ImageDigest,
-		TemplateID: j.box.TemplateID, Holders: slices.Clone(j.replica.Holders), Bucket: j.replica.Bucket, At: time.Now().UTC(),
+		TemplateID: j.box.TemplateID, Holders: slices.Clone(j.replica.Holders), Bucket: j.replica.Bucket, Sealed: j.replica.Sealed, At: time.Now().UTC(),
 		MadeOn: j.replica.MadeOn, Where: cluster.HardConstraints(j.box.Metadata), Engine: j.box.Engine, Project: j.box.Project.String(),
 	}
 	if r.MadeOn == nil { // record it now, because the node may change later
@@ -338,11 +338,11 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		if _, err := agent.Store(ctx, req); err != nil {
 			return fmt.Errorf("node %s: store %s: %w", r.Home, r.Checkpoint, wire.FromNode(r.Home, err))
 		}
-		r.Bucket = true
+		r.Bucket, r.Sealed = true, req.GetKeys()[r.ImageDigest] != nil
 		return publish(ctx, r)
 	}
-	if len(mg.cluster.Nodes.Holders(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
-		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID), Project: r.Project}); err != nil {
+	if len(mg.cluster.Nodes.Suppliers(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
+		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
 			return err
 		}
 	}

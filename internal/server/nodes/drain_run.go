@@ -223,6 +223,13 @@ func isPermanent(err error) bool {
 }
 
 // evacuateBuilds copies the templates and snapshots that only this node has to other nodes, and describes those that failed.
+// standsIn reports whether a node's copy can replace that of a draining node. With only dedicated nodes left, none could do better.
+func (ns *Manager) standsIn(other, draining types.NodeID, what string) bool {
+	table := ns.cluster.Nodes
+	supplies := func(n types.NodeID) bool { return n != draining && table.Supplies(n, draining, what) }
+	return supplies(other) || !table.Supplies(draining, "", what) || !slices.ContainsFunc(table.Schedulable(), supplies)
+}
+
 func (ns *Manager) evacuateBuilds(ctx context.Context, node types.NodeID) (left []string) {
 	all, err := ns.templates.Select(ctx, templates.UsingAny(ns.cluster.Nodes.Images(node))...)
 	if err != nil {
@@ -252,7 +259,9 @@ func (ns *Manager) onlyAt(node types.NodeID, b types.Build) bool {
 		if key == "" || ns.cluster.Nodes.Lacks(node, key) {
 			continue
 		}
-		if !slices.ContainsFunc(ns.cluster.Nodes.Holders(key), func(n types.NodeID) bool { return n != node && slices.Contains(open, n) }) {
+		if !slices.ContainsFunc(ns.cluster.Nodes.Holders(key), func(n types.NodeID) bool {
+			return n != node && slices.Contains(open, n) && ns.standsIn(n, node, key)
+		}) {
 			return true
 		}
 	}
@@ -267,7 +276,8 @@ func (ns *Manager) evacuateBuild(ctx context.Context, node types.NodeID, t types
 	err := errdefs.Unavailablef("no other node can store it")
 	for _, to := range ns.cluster.Nodes.Schedulable() {
 		n, ok := ns.cluster.Nodes.Record(to)
-		if !ok || to == node || !templates.MayStore(n.Projects, &t) || b.Checkpoint == types.CheckpointMemory && !n.Compatibility().CanRestore(made) {
+		if !ok || to == node || !templates.MayStore(n.Projects, &t) || !ns.standsIn(to, node, b.ImageDigest) ||
+			b.Checkpoint == types.CheckpointMemory && !n.Compatibility().CanRestore(made) {
 			continue
 		}
 		work, cancel := context.WithTimeout(ctx, cluster.CopyDeadline)

@@ -51,7 +51,10 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		return nil, wire.ToConnectError(err)
 	}
 	now := time.Now()
-	n, epoch := ns.cluster.Nodes.Register(n, slices.Concat(req.GetImageDigests(), req.GetCheckpointIds()), now)
+	n, epoch, err := ns.admit(ctx, n, slices.Concat(req.GetImageDigests(), req.GetCheckpointIds()), now)
+	if err != nil {
+		return nil, wire.ToConnectError(err)
+	}
 	ns.updateFormat(0)
 	if err := ns.records.PutNode(ctx, n); err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("record node %s: %w", n.ID, err))
@@ -69,7 +72,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	})
 	return &nodev1.RegisterResponse{
 		Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true,
-		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: ns.format.images.Load(),
+		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: ns.format.images.Load(), GrantKey: ns.cluster.GrantKey(n.ID), RequireGrants: ns.cluster.RequiresGrants(),
 	}, nil
 }
 
@@ -179,7 +182,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	if err := ns.storeEvents(ctx, t.events); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	ns.cluster.CPUTime.Take(readings(req.GetUses()), now)
+	ns.cluster.CPUTime.Take(readings(req.GetUses(), ns.cluster.Nodes.RecordOf(node).Reach()), now)
 	ns.sandboxes.Expiries.Busy(node, ns.cluster.OfNode(node, req.GetBusy()), now)
 	for _, id := range ns.networks.MayWake(node, req.GetWake()) {
 		ns.sandboxes.StartWake(ctx, id)
@@ -191,7 +194,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
-		CheckpointFormat: ns.format.current(), ImageFormat: ns.format.images.Load(), Evacuation: ns.evacuationProgress(node),
+		CheckpointFormat: ns.format.current(), ImageFormat: ns.format.images.Load(), Evacuation: ns.evacuationProgress(node), RequireGrants: ns.cluster.RequiresGrants(),
 	}
 	ns.services.Report(req, resp)
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
@@ -219,7 +222,8 @@ func lostIn(events []cluster.Event) (ids []types.SandboxID) {
 	return ids
 }
 
-func readings(all []*nodev1.GuestUse) []cputime.Reading {
+// readings omits the projects that a dedicated node may not charge.
+func readings(all []*nodev1.GuestUse, reach types.Dedication) []cputime.Reading {
 	out := make([]cputime.Reading, 0, len(all))
 	for _, u := range all {
 		out = append(out, cputime.Reading{
@@ -227,7 +231,7 @@ func readings(all []*nodev1.GuestUse) []cputime.Reading {
 			Used: time.Duration(u.GetCpuMicroseconds()) * time.Microsecond, Over: u.GetOver(),
 		})
 	}
-	return out
+	return slices.DeleteFunc(out, func(r cputime.Reading) bool { return !reach.Serves(r.Project) })
 }
 
 // appliedChanges is the result of applying a report's changes.
@@ -249,6 +253,10 @@ func (ns *Manager) applyChanges(ctx context.Context, node types.NodeID, req *nod
 			return appliedChanges{}, fmt.Errorf("change %d: %w", change.GetSequence(), err)
 		}
 		t.last = max(t.last, change.GetSequence())
+		if ns.cluster.CheckClaims(&box) != nil {
+			foreign.ids = append(foreign.ids, box.ID)
+			continue
+		}
 		t.named[box.ID] = struct{}{}
 		if change.GetType() != "forgotten" && foreign.isForeign(ctx, &box, now) {
 			continue

@@ -54,6 +54,9 @@ func (c *Manager) AdoptSnapshot(ctx context.Context, node types.NodeID, point *a
 	}
 	build := templates.SnapshotBuild(source, name.Tag, point)
 	build.CreatedAt = cmp.Or(wire.TimeFromWire(point.GetCreatedAt()), build.CreatedAt)
+	if build.OnlyFor = c.cluster.Nodes.RecordOf(node).Reach(); !build.OnlyFor.Serves(types.ScopeOf(ctx).Project()) {
+		return errdefs.Conflictf("node %s, which has the snapshot, is dedicated to other projects", c.cluster.Nodes.NameOf(node))
+	}
 	build.MadeOn = c.cluster.Nodes.Compatibility(node).For(&source)
 	out, err := c.templates.RecordSnapshot(ctx, name, build)
 	if err != nil {

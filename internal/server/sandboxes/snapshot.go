@@ -92,6 +92,7 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 		return templates.Snapshot{}, fmt.Errorf("snapshot sandbox %s: %w", id, err)
 	}
 	made := templates.SnapshotBuild(h.Sandbox, name.Tag, point)
+	made.OnlyFor = c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Reach()
 	made.MadeOn = c.cluster.Nodes.Compatibility(h.Sandbox.NodeID).For(&h.Sandbox)
 	out, err := c.templates.RecordSnapshot(ctx, name, made)
 	if err != nil {

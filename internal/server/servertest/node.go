@@ -50,6 +50,8 @@ type Node struct {
 	Emulates bool
 	// ContainerProjects are the projects that it is dedicated to. With any, it has the container engine.
 	ContainerProjects []string
+	// OnServer makes it a server's own node, even with ContainerProjects.
+	OnServer bool
 	// NoHostDirs means that it has none of the directories that are offered as volumes.
 	NoHostDirs atomic.Bool
 	// Room is how many sandboxes fit, or 0 for no limit.

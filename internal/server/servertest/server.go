@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
@@ -24,6 +25,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
+	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/webhook"
 )
 
@@ -104,6 +106,11 @@ func (c *Cluster) Join(tb testing.TB, n *Node) {
 	}
 }
 
+// AsCaller returns the context of a call with the node's certificate.
+func (n *Node) AsCaller(ctx context.Context) context.Context {
+	return membership.WithMember(ctx, types.Member{Role: types.RoleNode, ID: string(n.ID)})
+}
+
 // Register registers a node and connects it.
 func (c *Cluster) Register(tb testing.TB, n *Node) {
 	tb.Helper()
@@ -129,7 +136,11 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	if len(n.ContainerProjects) > 0 {
 		engines = append(engines, &nodev1.Engine{Name: types.EngineContainer.NodeCapability()})
 	}
-	resp, err := c.Nodes.Register(tb.Context(), &nodev1.RegisterRequest{
+	ctx := tb.Context()
+	if !n.OnServer && len(n.ContainerProjects)+len(c.Cluster.Nodes.RecordOf(n.ID).Projects) > 0 {
+		ctx = n.AsCaller(ctx)
+	}
+	resp, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{
 		NodeId: string(n.ID), Name: "node-" + string(n.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
 		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Rights: rights,
 		CheckpointIds: n.Checkpoints(), ReplicaIds: n.Replicas(), NetworkPrefixes: n.NetworkConfig().GetPrefixes(), MissingEngines: n.MissingEngines,

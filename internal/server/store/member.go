@@ -49,6 +49,8 @@ type Member struct {
 	Ancestors []string `json:"made_by,omitempty"`
 	// LaunchID is the host's launch ID, unique among current members. It is 0 if the host was not launched.
 	LaunchID uint32 `json:"number,omitempty"`
+	// Projects are the only projects that a node may serve at its first registration. After that, its settings have the limit.
+	Projects types.Dedication `json:"projects,omitempty"`
 	// RemovedAt is set for a removed member. Its record remains until all its certificates have expired.
 	RemovedAt time.Time `json:"removed_at,omitzero"`
 	// SelfIssued marks the node of a removed server. That host renews the node's certificates itself, so the record is never pruned.

@@ -41,6 +41,8 @@ type Token struct {
 	Ancestors []string `json:"made_by,omitempty"`
 	// ByLaunchToken is set for a token that a host obtained by proving that it knows the launch token.
 	ByLaunchToken bool `json:"by_phrase,omitempty"`
+	// Projects are the only projects that its nodes may serve; empty for all.
+	Projects types.Dedication `json:"projects,omitempty"`
 	// UsedBy lists the admitted hosts: only the last 100 for an unlimited token.
 	UsedBy []TokenUse `json:"used_by,omitempty"`
 }
@@ -248,8 +250,11 @@ func decideAdmit(t Token, old Member, name nameOwner, a Admission, now time.Time
 			m.Name, m.Role, name.ID, m.Role, name.ID)
 	}
 	m.Ancestors = t.Ancestors
+	if len(t.Projects) > 0 {
+		m.Projects = t.Projects
+	}
 	if present {
-		m.JoinedAt, m.Ancestors = old.JoinedAt, old.Ancestors
+		m.JoinedAt, m.Ancestors, m.Projects = old.JoinedAt, old.Ancestors, old.Projects
 	}
 	return t, mergeCertificates(m, old, now), nil
 }

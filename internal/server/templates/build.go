@@ -68,7 +68,7 @@ const imagePollInterval = 50 * time.Millisecond
 func (c *Manager) EnsureTemplate(ctx context.Context, spec BuildSpec) (types.Template, types.Build, error) {
 	t, b, err := c.ResolveBuild(ctx, spec.Name)
 	for ; err == nil && ctx.Err() == nil; retry.Wait(ctx, imagePollInterval) {
-		if len(c.cluster.Nodes.Holders(b.ImageDigest)) > 0 {
+		if c.isAvailableToAll(&b) {
 			return t, b, nil
 		}
 		if !c.cluster.Nodes.HasUnregistered(time.Now()) {
@@ -281,7 +281,7 @@ func (c *Manager) mergeOrBegin(ctx context.Context, t types.Template, next *task
 	if next.queued, err = c.beginBuild(&t, next); err != nil {
 		return t, types.Build{}, err
 	}
-	t, b, err := c.markStarted(ctx, t.ID, next.message, next.origin)
+	t, b, err := c.markStarted(ctx, t.ID, next)
 	if err != nil {
 		c.Builds.end(next.build)
 		return t, b, err
@@ -337,13 +337,13 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 			return task{}, err
 		}
 		next.message.BaseImageDigest, next.message.BaseGuest, next.message.BaseConfig = base.ImageDigest, wire.GuestToWire(base.Guest), wire.ConfigToWire(&base)
-		if r.StartCommand == "" {
+		if next.onlyFor = base.OnlyFor; r.StartCommand == "" {
 			inherit(next.message, base)
 		}
 	}
 	if substitutable {
-		if _, b, err := c.ResolveBuild(ctx, DefaultTemplate); err == nil && b.ID != id {
-			next.substitute = &b
+		if _, b, err := c.ResolveBuild(ctx, DefaultTemplate); err == nil && b.ID != id && c.cluster.Nodes.Trusts(t.Project, b.OnlyFor) {
+			next.substitute, next.onlyFor = &b, b.OnlyFor
 		}
 	}
 	next.release, err = c.pinInputs(next.files, base.ID)
@@ -405,13 +405,14 @@ func (r Recipe) message(t types.TemplateID, id string) *agentv1.BuildRequest {
 }
 
 // markStarted records that an announced build is running.
-func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, msg *agentv1.BuildRequest, origin *types.Origin) (types.Template, types.Build, error) {
+func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, next *task) (types.Template, types.Build, error) {
+	msg := next.message
 	t, err := c.changeTemplate(ctx, id, func(t *types.Template) error {
 		return changeBuild(t, msg.GetBuildId(), func(b *types.Build) error {
 			if b.State != types.BuildWaiting {
 				return errdefs.Conflictf("build %s is %s; request a new build", b.ID, b.State)
 			}
-			b.State, b.Sources, b.Origin = types.BuildBuilding, msg.GetSources(), origin
+			b.State, b.Sources, b.Origin, b.OnlyFor = types.BuildBuilding, msg.GetSources(), next.origin, next.onlyFor
 			b.StartCommand, b.ReadyCommand = msg.GetStartCommand(), msg.GetReadyCommand()
 			if msg.GetStartGuest() != nil {
 				g := wire.GuestFromWire(msg.GetStartGuest())

@@ -131,12 +131,11 @@ func page(all []wire.LogEntry, offset, limit int32) []wire.LogEntry {
 // queryNodes gets a build from its node, or tries all nodes if that is unknown.
 // Errors: ErrNotFound if no node has it, ErrUnavailable if a node that may have it is unreachable.
 func (bd *builder) queryNodes(ctx context.Context, req *agentv1.GetBuildRequest) (Build, error) {
-	var candidates []types.NodeID
-	if node := bd.Builds.get(req.GetBuildId()).node; node != "" {
-		candidates = []types.NodeID{node}
-	} else {
-		for _, n := range bd.cluster.Nodes.List(time.Now()) {
-			candidates = append(candidates, n.ID)
+	candidates := []types.NodeID{bd.Builds.get(req.GetBuildId()).node}
+	if candidates[0] == "" {
+		var err error
+		if candidates, err = bd.mayHaveBuilt(ctx, req.GetBuildId()); err != nil {
+			return Build{}, err
 		}
 	}
 	missing := noBuild(req.GetBuildId())
@@ -227,7 +226,7 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 		b.Result = types.Build{
 			ID: id, ImageDigest: w.GetImageDigest(), ImageBytes: w.GetImageBytes(), Source: w.GetSource(), Guest: wire.GuestFromWire(w.GetGuest()), Config: wire.ConfigFromWire(w.GetConfig()),
 			StartCommand: w.GetStartCommand(), ReadyCommand: w.GetReadyCommand(), Resources: wire.ResourcesFromWire(w.GetResources()),
-			Engine: types.Engine(w.GetEngine()), AddedBytes: w.AddedBytes, Parts: partsOf(w),
+			Engine: types.Engine(w.GetEngine()), AddedBytes: w.AddedBytes, Parts: partsOf(w), OnlyFor: bd.cluster.Nodes.RecordOf(node).Reach(),
 		}
 		if source, err := imagename.Parse(w.GetOrigin()); err == nil && source.Pinned() {
 			b.Result.Origin = &types.Origin{Source: source.String(), Tools: w.GetOriginTools()}
@@ -341,6 +340,7 @@ func recordEnd(t *types.Template, end Build, now time.Time) error {
 			b.ImageDigest, b.ImageBytes, b.Source, b.Guest = end.Result.ImageDigest, end.Result.ImageBytes, end.Result.Source, end.Result.Guest
 			b.Config, b.Engine, b.AddedBytes, b.Parts = end.Result.Config, end.Result.Engine, end.Result.AddedBytes, end.Result.Parts
 			b.Checkpoint, b.CheckpointBytes, b.MadeOn = end.Result.Checkpoint, end.Result.CheckpointBytes, end.Result.MadeOn
+			b.OnlyFor, _ = end.Result.OnlyFor.Narrow(b.OnlyFor)
 			b.StartCommand = cmp.Or(end.Result.StartCommand, b.StartCommand)
 			b.ReadyCommand = cmp.Or(end.Result.ReadyCommand, b.ReadyCommand)
 			b.Resources = cluster.OrElse(end.Result.Resources, b.Resources)

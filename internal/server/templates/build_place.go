@@ -38,7 +38,7 @@ func isPlain(msg *agentv1.BuildRequest) bool {
 func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]scheduler.Verdict, error) {
 	engine := types.Engine(msg.GetEngine())
 	ask := scheduler.Request{Project: types.ParseProject(msg.GetCache()), Image: msg.GetBaseImageDigest(), Engine: engine.NodeCapability()}
-	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // no other project's sandboxes depend on the result then
+	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // the build's OnlyFor then limits its use
 	ask.Sample, ask.IgnoreDiskPressure = buildSample, evenIfFull
 	extended := slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool { return recipe.IsExtended(s.GetType()) })
 	buildOnly := msg.GetSdk() && slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool {
@@ -56,6 +56,12 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 		return nil, errdefs.Unavailablef("no node can build: %s", decision.Explain(cluster.MaxExplained))
 	}
 	fits := decision.Verdicts[:len(decision.Candidates)]
+	if bd.metered.index.isSharedID(types.TemplateID(msg.GetTemplateId())) {
+		fits = bd.preferTrusted(fits)
+	}
+	if msg.GetShared() && len(bd.cluster.Nodes.RecordOf(fits[0].Node).Reach()) > 0 && bd.cluster.Nodes.HasTrusted() {
+		return nil, errdefs.Unavailablef("no node can build: only dedicated nodes are available, and the template is for all projects")
+	}
 	healthy := fits[0].Problem == ""
 	return slices.DeleteFunc(fits, func(v scheduler.Verdict) bool { return healthy && v.Problem != "" }), nil
 }
@@ -66,7 +72,7 @@ func (bd *builder) nodeFor(msg *agentv1.BuildRequest) (types.NodeID, error) {
 	if err != nil {
 		return "", err
 	}
-	return fits[0].Node, nil
+	return bd.preferTrusted(fits)[0].Node, nil // another node may build on the result
 }
 
 // resolveSource has a node look up the only source of a build in its registry.
@@ -75,6 +81,7 @@ func (bd *builder) resolveSource(ctx context.Context, msg *agentv1.BuildRequest,
 	if err != nil {
 		return nil, err
 	}
+	fits = bd.preferTrusted(fits) // another node may build from the result
 	agent, err := bd.cluster.Agent(fits[0].Node)
 	if err != nil {
 		return nil, err

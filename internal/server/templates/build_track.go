@@ -54,6 +54,8 @@ type task struct {
 	layers    []*agentv1.ImageLayer
 	// origin is set if the server has the credentials to repeat the pull.
 	origin *types.Origin
+	// onlyFor is the OnlyFor of the base.
+	onlyFor types.Dedication
 	// finish, if set, receives the result of a build that has no record.
 	finish func(Build, error)
 }

@@ -72,7 +72,7 @@ func (c *Manager) ResolveOrInstall(ctx context.Context, ref string) (types.Templ
 	}
 	if hidden, ok := c.hiddenBuiltin(ctx, ref); ok {
 		if t, b, err := c.resolveNamed(ctx, hidden); err == nil {
-			return t, b, nil
+			return t, b, c.checkProducer(ctx, &t, &b)
 		}
 	}
 	name, ok := c.meansBuiltin(ctx, ref)

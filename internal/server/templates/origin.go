@@ -96,31 +96,35 @@ func (c *Manager) Use(ctx context.Context, t *types.Template, b types.Build) (ty
 	id, owner := b.ID, t.ID
 	defer c.Pin(id)()
 	defer c.pins.hold(ctx, id, c.cluster.Limits.CreateDeadline)
-	if !c.isEvicted(&b) {
-		return b, nil
+	user := types.ScopeOf(ctx).Project()
+	if !isShared(t) {
+		user = t.Project
+	}
+	if err := c.checkProducer(ctx, t, &b); err != nil || !c.isEvicted(user, &b) {
+		return b, err
 	}
 	pulled, _, err := c.repulls.Do(types.InProject(ctx, t.Project), id, func(ctx context.Context) (out types.Build, err error) {
 		err = c.repulls.withBackoff(id, repullBackoff, func() error {
-			out, err = c.pullAgain(ctx, owner, id)
+			out, err = c.pullAgain(ctx, owner, id, user)
 			return err
 		})
 		return out, err
 	})
-	return pulled, err
+	return pulled, cmp.Or(err, c.checkProducer(ctx, t, &pulled))
 }
 
-func (c *Manager) isEvicted(b *types.Build) bool {
-	return CanPull(b) && !c.cluster.Limits.Standalone && !c.cluster.Nodes.Fetchable(b.ImageDigest) && !c.cluster.Nodes.HasUnregistered(time.Now())
+func (c *Manager) isEvicted(user types.Project, b *types.Build) bool {
+	return CanPull(b) && !c.cluster.Limits.Standalone && !c.cluster.Nodes.HasSource(user, b.ImageDigest) && !c.cluster.Nodes.HasUnregistered(time.Now())
 }
 
-func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build string) (types.Build, error) {
+func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build string, user types.Project) (types.Build, error) {
 	defer c.Pin(string(id))()
 	t, err := c.Records.Template(ctx, string(id))
 	old, exists := t.Build(build)
 	if err != nil || !exists {
 		return old, cmp.Or(err, noBuild(build))
 	}
-	if !c.isEvicted(&old) {
+	if !c.isEvicted(user, &old) {
 		return old, nil
 	}
 	end, err := c.pullOrigin(ctx, t, &old)
@@ -135,6 +139,9 @@ func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build stri
 	c.cluster.Nodes.SetImage(end.node, end.Result.ImageDigest, true)
 	t, err = c.changeTemplate(ctx, id, func(t *types.Template) error {
 		return changeBuild(t, build, func(b *types.Build) error { // the guest agent or the tools may be newer
+			if b.ImageDigest != end.Result.ImageDigest {
+				b.OnlyFor, _ = end.Result.OnlyFor.Narrow(b.OnlyFor)
+			}
 			b.ImageDigest, b.ImageBytes, b.Parts = end.Result.ImageDigest, end.Result.ImageBytes, end.Result.Parts
 			return nil
 		})

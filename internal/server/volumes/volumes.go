@@ -69,6 +69,7 @@ func New(cl *cluster.Cluster, cfg Config) *Manager {
 	s := &Manager{cluster: cl, cfg: cfg, claims: make(map[*claim]struct{}), moving: make(map[types.VolumeID]*MoveProgress), reports: reports{wake: make(chan struct{}, 1)}}
 	s.measured.byID = make(map[types.VolumeID]measurement)
 	if cfg.Records != nil {
+		cl.VolumeOf = cfg.Records.VolumeOf
 		for _, v := range cfg.Records.Volumes() {
 			cl.Quotas.ForceChargeDisk(v.Project, v.SizeBytes)
 		}

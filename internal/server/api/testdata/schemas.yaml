@@ -245,6 +245,7 @@ CreateToken:
   replace:
     description: Let a joining host replace a down node of the same name. That node is removed from the cluster.
     default: false
+  allowed_projects: The only projects that its nodes may serve, separated by commas.
 
 CreateUser:
   _: A request to create a user with an initial role.
@@ -614,6 +615,7 @@ NetworkMember:
 
 Node:
   _: A host that runs sandboxes.
+  allowed_projects: The limit for its setting container-projects. Empty means no limit.
   container_projects: The projects that may use its container engine. If there are any, it serves no other project.
   state: {enum: [ready, suspect, down, cordoned, draining, drained]}
   own_labels: The labels that an administrator set. They are also included in labels.
@@ -1062,6 +1064,7 @@ Token:
   used: Number of hosts that have joined with it.
   replace: A joining host may replace a down node of the same name.
   made_by: IDs of its ancestor keys, with its creator last. Empty if root on the server created it.
+  allowed_projects: The only projects that its nodes may serve.
 
 TokenUse:
   _: A host that joined with a token.
@@ -1070,6 +1073,11 @@ TokenUse:
 UpdateNetwork:
   _: Changes to a network.
   names: DNS names to add, each with its IPv4 address. An empty address removes the name.
+
+AllowProjects:
+  _: The projects that a node may serve. Set exactly one field.
+  projects: At most 1000 names, including those that the node serves now.
+  all: Remove the limit.
 
 UpdateNode:
   _: Changes to a node. Omitted fields are unchanged.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
@@ -77,7 +78,14 @@ func (h *memberHandler) createToken(w http.ResponseWriter, r *http.Request) erro
 	}
 	const longest = int64(math.MaxInt64 / time.Second)
 	ttl := time.Duration(max(-longest, min(longest, body.TTLSeconds))) * time.Second
-	t, err := h.members.CreateToken(r.Context(), membership.TokenRequest{Role: types.Role(body.Role), TTL: ttl, Uses: body.Uses, Replace: body.Replace, Ancestors: httpio.CallerOf(r).Lineage()})
+	var allowed types.Dedication
+	if body.AllowedProjects != "" {
+		var err error
+		if allowed, err = membership.ParseAllowed(strings.Split(body.AllowedProjects, ",")); err != nil {
+			return err
+		}
+	}
+	t, err := h.members.CreateToken(r.Context(), membership.TokenRequest{Role: types.Role(body.Role), TTL: ttl, Uses: body.Uses, Replace: body.Replace, Projects: allowed, Ancestors: httpio.CallerOf(r).Lineage()})
 	if err != nil {
 		return err
 	}
@@ -106,7 +114,7 @@ func identity(s string) string { return s }
 func tokenToWire(t membership.Token) client.JoinToken {
 	return client.JoinToken{
 		ID: t.ID, Role: string(t.Role), State: t.State, Uses: t.Uses, Used: t.Used, Replace: t.Replace, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt,
-		RevokedAt: t.RevokedAt, MadeBy: t.Ancestors,
+		RevokedAt: t.RevokedAt, MadeBy: t.Ancestors, AllowedProjects: t.Projects.Names(),
 		UsedBy: each(t.UsedBy, func(u membership.TokenUse) client.JoinTokenUse { return client.JoinTokenUse(u) }),
 	}
 }

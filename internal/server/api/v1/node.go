@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
@@ -51,6 +52,11 @@ func nodeRoutes(s *server.Server) []httpio.Route {
 			ID: "updateNode", Summary: "Change a node's labels and taints, or cordon or uncordon it.",
 			Params:  []httpio.Param{nodeParam},
 			Request: httpio.JSONBody[client.UpdateNodeRequest](), Responses: httpio.OK[client.Node](), Errors: []int{400, 404, 409},
+		},
+		{
+			Method: "PUT", Path: "/v1/nodes/{id}/allowed-projects", Handle: h.allow, Permission: rbac.AdminCluster,
+			ID: "allowProjects", Summary: "Set the projects that a dedicated node may serve.", Params: []httpio.Param{nodeParam},
+			Request: httpio.JSONBody[client.AllowProjectsRequest](), Responses: httpio.OK[client.Node](), Errors: []int{400, 404, 409},
 		},
 		{
 			Method: "DELETE", Path: "/v1/nodes/{id}", Handle: h.remove, Permission: rbac.OperateCluster,
@@ -111,6 +117,21 @@ func (h *nodeHandler) getUtilization(w http.ResponseWriter, r *http.Request) err
 
 func (h *nodeHandler) get(w http.ResponseWriter, r *http.Request) error {
 	n, err := h.nodes.GetNode(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
+}
+
+func (h *nodeHandler) allow(w http.ResponseWriter, r *http.Request) error {
+	var body client.AllowProjectsRequest
+	if err := httpio.Read(w, r, &body); err != nil {
+		return err
+	}
+	if body.All == (len(body.Projects) > 0) {
+		return errdefs.Invalidf("specify either projects or all")
+	}
+	n, err := h.nodes.AllowProjects(r.Context(), r.PathValue("id"), body.Projects)
 	if err != nil {
 		return err
 	}
@@ -219,6 +240,9 @@ func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
 		Problems: each(n.Problems, func(p cluster.HostProblem) client.HostProblem { return client.HostProblem(p) }),
 		Address:  n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
 		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit, ContainerProjects: n.Projects.Names(),
+	}
+	if d := n.Settings.Dedication; d != nil {
+		w.AllowedProjects = d.Allowed.Names()
 	}
 	if w.Engines == nil {
 		w.Engines = []string{}
