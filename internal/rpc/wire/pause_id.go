@@ -11,8 +11,8 @@ import (
 
 const pausePrefix = "pause-"
 
-// NewPauseID returns a unique ID for the checkpoint of a pause: pause-SANDBOX-GENERATION-RANDOM. The random part is a secret that the server
-// passes on: any node that knows the ID can fetch the checkpoint.
+// NewPauseID returns a unique ID for the checkpoint of a pause: pause-SANDBOX-GENERATION-RANDOM. Until peers need grants, only the
+// random part keeps other nodes from fetching the checkpoint.
 func NewPauseID(id types.SandboxID, generation int64) string {
 	const secret = 16 // 80 bits of rand.Text; the ID stays within its length limit for any generation
 	return pausePrefix + string(id) + "-" + strconv.FormatInt(generation, 10) + "-" + strings.ToLower(rand.Text()[:secret])

@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // A node that is leaving pauses its sandboxes itself. They are then replicated and recovered like those of a lost node, so that an
@@ -48,9 +49,11 @@ func (p *copyPlan) handOver(r types.Replica) {
 }
 
 // isBuildSafe reports whether a build outlasts the nodes that are leaving or ephemeral.
-func (p *copyPlan) isBuildSafe(b types.Build) bool {
+func (p *copyPlan) isBuildSafe(t *types.Template, b types.Build) bool {
 	return b.Checkpoint == "" && p.bucket.Complete[b.ImageDigest] || p.bucket.Complete[b.ID] ||
-		slices.ContainsFunc(p.nodes, func(n nodeView) bool { return n.hasBuild(b) && !n.lost && p.lasts(&n) })
+		slices.ContainsFunc(p.nodes, func(n nodeView) bool {
+			return n.hasBuild(b) && !n.lost && p.lasts(&n) && n.reach.Covers(templates.Audience(t, &b))
+		})
 }
 
 // planEvacuations returns the progress of each node that is leaving. It is pure.
@@ -106,7 +109,7 @@ func (p *copyPlan) examineBuilds(leaving *nodeView, progress *nodev1.EvacuationP
 	for i := range p.templates {
 		t := &p.templates[i]
 		for _, b := range t.Builds {
-			if b.State != types.BuildReady || !tagged(t, b.ID) || !leaving.hasBuild(b) || p.isBuildSafe(b) {
+			if b.State != types.BuildReady || !tagged(t, b.ID) || !leaving.hasBuild(b) || p.isBuildSafe(t, b) {
 				continue
 			}
 			_, from := p.sources(b)

@@ -73,7 +73,7 @@ func (p *copyPlan) prefetch(t *types.Template, b types.Build) {
 	if count == 0 && !p.bucket.Complete[key] || key == "" {
 		return // there is no source to copy from
 	}
-	want, unsafe := p.wanted(t), !p.isBuildSafe(b)
+	want, unsafe := p.wanted(t), !p.isBuildSafe(t, b)
 	if p.yields(t, &b) && p.yielded(b.ImageDigest) {
 		want = 0
 	}

@@ -240,7 +240,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 	v.skip = func(key string) bool { _, ok := skip[key]; return ok }
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
-			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects,
+			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects, reach: n.Reach,
 			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).StoresCauses,
 		})
 	}

@@ -34,6 +34,7 @@ type nodeView struct {
 	taints   []types.Taint
 	engines  []string
 	projects types.Dedication
+	reach    types.Dedication
 }
 
 // runs reports whether a node has an engine.
