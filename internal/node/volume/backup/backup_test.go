@@ -62,7 +62,7 @@ func (m memory) Put(_ context.Context, name string, r io.Reader, _ int64, _ []by
 	return err
 }
 
-func (m memory) Get(_ context.Context, name string, from int64, _ []byte) (io.ReadCloser, error) {
+func (m memory) GetSealed(_ context.Context, name string, from int64, _ []byte) (io.ReadCloser, error) {
 	raw, ok := m[name]
 	if !ok {
 		return nil, errdefs.NotFoundf("there is no %s", name)

@@ -93,7 +93,7 @@ func (u *unpacker) pack(ctx context.Context, name string) ([]byte, error) {
 			return p.data, nil
 		}
 	}
-	body, err := u.repo.Store.Get(ctx, u.repo.Prefix+"packs/"+name, 0, u.repo.Key)
+	body, err := u.repo.Store.GetSealed(ctx, u.repo.Prefix+"packs/"+name, 0, u.repo.Key)
 	if err != nil {
 		return nil, err
 	}

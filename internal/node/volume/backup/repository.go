@@ -19,7 +19,8 @@ import (
 // Store stores files by name, encrypted if a key is given.
 type Store interface {
 	Put(ctx context.Context, name string, r io.Reader, size int64, key []byte) error
-	Get(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error)
+	// GetSealed reads only an encrypted file, because any node can write another.
+	GetSealed(ctx context.Context, name string, from int64, key []byte) (io.ReadCloser, error)
 	List(ctx context.Context, prefix string) ([]string, error)
 	Remove(ctx context.Context, name string) error
 }
@@ -119,7 +120,7 @@ func (v *Repository) Claim(ctx context.Context) error {
 }
 
 func (v *Repository) head(ctx context.Context, name string) (*head, error) {
-	body, err := v.Store.Get(ctx, v.Prefix+"copies/"+name, 0, v.Key)
+	body, err := v.Store.GetSealed(ctx, v.Prefix+"copies/"+name, 0, v.Key)
 	if err != nil {
 		return nil, err
 	}

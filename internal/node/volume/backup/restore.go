@@ -43,7 +43,7 @@ func (v *Repository) Restore(ctx context.Context, dir, state string) (Info, erro
 }
 
 func (v *Repository) fetchTree(ctx context.Context, name, to string) error {
-	body, err := v.Store.Get(ctx, v.Prefix+"trees/"+name, 0, v.Key)
+	body, err := v.Store.GetSealed(ctx, v.Prefix+"trees/"+name, 0, v.Key)
 	if err != nil {
 		return err
 	}
