@@ -505,6 +505,23 @@ export interface paths {
         patch: operations["updateNode"];
         trace?: never;
     };
+    "/v1/nodes/{id}/allowed-projects": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /** Set the projects that a dedicated node may serve. */
+        put: operations["allowProjects"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/nodes/{id}/drain": {
         parameters: {
             query?: never;
@@ -3155,6 +3172,13 @@ export interface components {
             /** @description Defaults to the project that the node has stored. */
             project?: string;
         };
+        /** @description The projects that a node may serve. Set exactly one field. */
+        AllowProjects: {
+            /** @description Remove the limit. */
+            all?: boolean;
+            /** @description At most 1000 names, including those that the node serves now. */
+            projects?: string[];
+        };
         /** @description A file in an archive, or a directory if the name ends in a slash. */
         ArchiveMember: {
             /** @description Contents of a file that has no path. */
@@ -3595,6 +3619,7 @@ export interface components {
         };
         /** @description A request to create a join token. */
         CreateToken: {
+            /** @description The only projects that its nodes may serve, separated by commas. */
             allowed_projects?: string;
             /**
              * @description Let a joining host replace a down node of the same name. That node is removed from the cluster.
@@ -4359,6 +4384,7 @@ export interface components {
             /** @description The address at which other members reach the node. Absent if it is only reachable over its connection to the server. */
             address?: string;
             allocated: components["schemas"]["Resources"];
+            /** @description The limit for its setting container-projects. Empty means no limit. */
             allowed_projects?: string[];
             architecture: string;
             capacity: components["schemas"]["Resources"];
@@ -5177,6 +5203,8 @@ export interface components {
             capacity: components["schemas"]["Resources"];
             /** @description Set if sandboxes have host names of the form PORT-ID.DOMAIN. May include a port. */
             domain?: string;
+            /** @description Number of running sandboxes that are frozen because their node is low on disk space or memory. */
+            frozen?: number;
             /**
              * Format: int64
              * @description 1 while new images stay compatible with releases before 0.5, and 2 after `cloister upgrade --finish`. Only for cluster administrators.
@@ -5360,6 +5388,7 @@ export interface components {
         };
         /** @description A join token, without its secret. */
         Token: {
+            /** @description The only projects that its nodes may serve. */
             allowed_projects?: string[];
             /** Format: date-time */
             created_at: string;
@@ -7080,6 +7109,38 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": components["schemas"]["UpdateNode"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Node"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+        };
+    };
+    allowProjects: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description Node ID or name. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AllowProjects"];
             };
         };
         responses: {

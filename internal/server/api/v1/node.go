@@ -53,11 +53,7 @@ func nodeRoutes(s *server.Server) []httpio.Route {
 			Params:  []httpio.Param{nodeParam},
 			Request: httpio.JSONBody[client.UpdateNodeRequest](), Responses: httpio.OK[client.Node](), Errors: []int{400, 404, 409},
 		},
-		{
-			Method: "PUT", Path: "/v1/nodes/{id}/allowed-projects", Handle: h.allow, Permission: rbac.AdminCluster,
-			ID: "allowProjects", Summary: "Set the projects that a dedicated node may serve.", Params: []httpio.Param{nodeParam},
-			Request: httpio.JSONBody[client.AllowProjectsRequest](), Responses: httpio.OK[client.Node](), Errors: []int{400, 404, 409},
-		},
+		h.allowRoute(nodeParam),
 		{
 			Method: "DELETE", Path: "/v1/nodes/{id}", Handle: h.remove, Permission: rbac.OperateCluster,
 			ID: "removeNode", Summary: "Remove a node from the cluster.",
@@ -121,6 +117,14 @@ func (h *nodeHandler) get(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return httpio.JSON(w, http.StatusOK, nodeToWire(n, h.vms.Hosts()))
+}
+
+func (h *nodeHandler) allowRoute(nodeParam httpio.Param) httpio.Route {
+	return httpio.Route{
+		Method: "PUT", Path: "/v1/nodes/{id}/allowed-projects", Handle: h.allow, Permission: rbac.AdminCluster,
+		ID: "allowProjects", Summary: "Set the projects that a dedicated node may serve.", Params: []httpio.Param{nodeParam},
+		Request: httpio.JSONBody[client.AllowProjectsRequest](), Responses: httpio.OK[client.Node](), Errors: []int{400, 404, 409},
+	}
 }
 
 func (h *nodeHandler) allow(w http.ResponseWriter, r *http.Request) error {
