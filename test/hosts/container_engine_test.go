@@ -140,7 +140,7 @@ func TestContainerEngine(t *testing.T) {
 
 	t.Log("only an administrator ends the dedication")
 	l.trusted.Signal(syscall.SIGTERM)
-	l.trusted.Again()
+	l.trusted.Start(append([]string{"node"}, fastFailureFlags()...)...)
 	l.Wait("the node without its setting", func(ctx context.Context) bool {
 		n, err := l.Node(ctx, l.trusted)
 		return err == nil && n.State == "ready" && !slices.Contains(n.Engines, types.EngineContainer.NodeCapability())
