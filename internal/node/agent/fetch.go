@@ -37,8 +37,11 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 		return nil, wire.ToConnectError(err)
 	}
 	from := sourcesOf(req)
-	ctx, done := a.chargeNamed(ctx, req.GetProject())
-	defer done()
+	if name := req.GetProject(); name != "" { // evacuations, drains and recoveries name none, and may use the reserve
+		var done func()
+		ctx, done = a.chargeNamed(ctx, name)
+		defer done()
+	}
 	var resp *agentv1.FetchResponse
 	var err error
 	switch digest, id := req.GetImageDigest(), req.GetCheckpointId(); {

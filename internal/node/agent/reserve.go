@@ -149,6 +149,9 @@ func (rg *registry) admitRestore(p types.Project, checkpoint string, resumes boo
 	if err = disk.Reserve(rg.copySize(m.Bytes - m.MemoryBytes)); err == nil && resumes { // forks share their memory
 		err = memory.Reserve(m.MemoryBytes - rg.evictable.Load())
 	}
+	if m.Engine.UsesSentry() { // it maps the memory, and is charged as it uses it
+		_ = memory.Reserve(0)
+	}
 	return func() { disk.Done(); memory.Done() }, err
 }
 

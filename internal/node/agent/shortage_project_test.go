@@ -144,11 +144,11 @@ func TestShortageStopsACopy(t *testing.T) {
 		source, target := m.boot(), to.boot()
 		_, err := source.save(source.create(), "snap-1", kindMemory)
 		m.check(err)
-		req := &agentv1.FetchRequest{CheckpointId: "snap-1", Peers: peers.add(source)}
+		req := &agentv1.FetchRequest{CheckpointId: "snap-1", Peers: peers.add(source), Project: "default"}
 		l.disk.Store(900)
 		_, err = target.Fetch(m.t.Context(), req)
 		m.wantRefusal("fetch", err, "reserved-disk")
-		l.disk.Store(2000)
+		req.Project = "" // as for an evacuation
 		_, err = target.Fetch(m.t.Context(), req)
 		m.check(err)
 	})

@@ -198,7 +198,7 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, moveDeadline)
 	defer cancel()
-	if err := mg.cluster.Fetch(ctx, r.Home, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID), Project: r.Project}); err != nil {
+	if err := mg.cluster.Fetch(ctx, r.Home, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
 		mg.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "image of a lost sandbox not fetched", slog.String("sandbox_id", string(r.ID)), cluster.NodeAttr(r.Home), cluster.ErrAttr(err))
 	}
 	box, indexed := mg.cluster.Index.Get(r.ID)

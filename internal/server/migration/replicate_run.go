@@ -342,12 +342,12 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		return publish(ctx, r)
 	}
 	if len(mg.cluster.Nodes.Suppliers(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
-		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID)}); err != nil {
+		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID), Project: j.payer()}); err != nil {
 			return err
 		}
 	}
 	err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{
-		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true, Project: r.Project,
+		CheckpointId: r.Checkpoint, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(r.Home)}, Replica: true, Project: j.payer(),
 	})
 	if err != nil {
 		return err

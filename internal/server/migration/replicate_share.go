@@ -38,6 +38,14 @@ func (p *copyPlan) laneOf(j *Job) lane {
 	return l
 }
 
+// payer returns the project for which a node admits a replica. An urgent one has none, so that it may use the node's reserve.
+func (j *Job) payer() string {
+	if j.lane.urgent {
+		return ""
+	}
+	return j.lane.project
+}
+
 // isFull reports whether the plan has enough copies like that of a sandbox.
 func (p *copyPlan) isFull(box *types.Sandbox) bool {
 	return p.queued[p.laneOf(&Job{kind: jobReplicate, box: *box})] >= max(1, p.limit)

@@ -59,3 +59,13 @@ func TestLanesTakeTurnsInTheLastSlot(t *testing.T) {
 	}
 	wantJobs(t, jobs, others)
 }
+
+func TestOnlyEvacuationsCopyIntoTheReserve(t *testing.T) {
+	for leaving, want := range map[bool]string{false: "default", true: ""} {
+		v := viewOf()
+		v.nodes[0].leaving = leaving
+		if jobs := planCopies(v, 1); len(jobs) != 1 || jobs[0].payer() != want {
+			t.Errorf("leaving: %v: got %+v, want one job for %q", leaving, jobs, want)
+		}
+	}
+}

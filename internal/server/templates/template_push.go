@@ -46,7 +46,7 @@ func (c *Manager) pushNode(ctx context.Context, id types.TemplateID, image strin
 		}
 		ctx, cancel := context.WithTimeout(ctx, cluster.CopyDeadline)
 		defer cancel()
-		return node, c.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: image, TemplateId: string(id)})
+		return node, c.cluster.Fetch(ctx, node, &agentv1.FetchRequest{ImageDigest: image, TemplateId: string(id), Project: types.ScopeOf(ctx).Project().String()})
 	case len(holders) == 0:
 		return "", errdefs.Unavailablef("no ready node has the image of template %q", req.Template)
 	case req.Node == "":
