@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 
@@ -96,6 +97,11 @@ func transferMoves(t *testing.T) {
 		t.Fatalf("the move sent %d bytes", n)
 	}
 
+	c.Wait("the source to finish its cleanup", func(ctx context.Context) bool {
+		before := freeIn(t, first.DataDir())
+		pause(ctx, 2*time.Second)
+		return freeIn(t, first.DataDir())>>20 == before>>20
+	})
 	if err := first.FillExcept(files * 3 / 4); err != nil {
 		t.Fatal(err)
 	}
