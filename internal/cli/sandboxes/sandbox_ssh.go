@@ -70,6 +70,9 @@ func (sc sandboxCommands) sandboxSSH() *cobra.Command {
 
 // parseDestination parses [USER@]ID[.cloister]. An empty user is the template's.
 func parseDestination(text string) (user, id string, err error) {
+	if len(text) > 1 && text[0] == '\'' && text[len(text)-1] == '\'' { // from a client that starts the ProxyCommand without a shell
+		text = text[1 : len(text)-1]
+	}
 	at := strings.LastIndex(text, "@")
 	user, id = text[:max(at, 0)], strings.TrimSuffix(text[at+1:], sshDomain)
 	if user == sshDefaultUser {

@@ -23,12 +23,12 @@ func FuzzParseForward(f *testing.F) {
 }
 
 func FuzzParseDestination(f *testing.F) {
-	for _, text := range []string{"abc", "root@abc.cloister", "_default@abc", "a@b@abc", "@", "-oX", "a;b.cloister"} {
+	for _, text := range []string{"abc", "root@abc.cloister", "_default@abc", "a@b@abc", "@", "-oX", "a;b.cloister", "'root@abc.cloister'", "'"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		user, id, err := parseDestination(text)
-		if err == nil && (!plainWord.MatchString(id) || strings.ContainsAny(id, "-.") || user == sshDefaultUser || !strings.HasPrefix(text, user)) {
+		if err == nil && (!plainWord.MatchString(id) || strings.ContainsAny(id, "-.") || user == sshDefaultUser || !strings.Contains(text, user)) {
 			t.Errorf("%q was accepted as user %q of %q", text, user, id)
 		}
 	})
@@ -39,5 +39,12 @@ func TestQuoteWord(t *testing.T) {
 		if out, err := exec.Command("sh", "-c", "printf %s, "+quoteWord(word)+" end").Output(); err != nil || string(out) != word+",end," {
 			t.Errorf("%q became %q, %v", word, out, err)
 		}
+	}
+}
+
+// ssh puts names from elsewhere in the place of these tokens, and a shell would expand them inside double quotes.
+func TestTokensGetSingleQuotes(t *testing.T) {
+	if got := quoteWord("%r@%h"); got != "'%r@%h'" {
+		t.Errorf("got %s", got)
 	}
 }

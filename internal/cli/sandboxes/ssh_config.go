@@ -3,6 +3,7 @@ package sandboxes
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
@@ -30,9 +31,10 @@ Match host "*.cloister,!*'*" user "*,!*'*"
 `
 
 // sshOptions returns the client's options. The API authenticates both sides, and a sandbox is not trusted with keys or passwords.
+// Clients on Windows understand /dev/null too, whereas that of Git takes NUL for a regular file.
 func sshOptions() []string {
 	return []string{
-		"User " + sshDefaultUser, "PreferredAuthentications none", "StrictHostKeyChecking no", "UserKnownHostsFile " + os.DevNull, "LogLevel ERROR",
+		"User " + sshDefaultUser, "PreferredAuthentications none", "StrictHostKeyChecking no", "UserKnownHostsFile /dev/null", "LogLevel ERROR",
 		"ForwardAgent no", "ForwardX11 no",
 	}
 }
@@ -67,7 +69,7 @@ func (sc sandboxCommands) proxyCommand(destination ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	words := slices.Concat([]string{self}, target, []string{"sandbox", "ssh", "--stdio", "--"}, destination)
+	words := slices.Concat([]string{filepath.ToSlash(self)}, target, []string{"sandbox", "ssh", "--stdio", "--"}, destination) // VSCodium drops backslashes
 	for i, word := range words {
 		if strings.ContainsFunc(word, unicode.IsControl) {
 			return "", fmt.Errorf("%q: an SSH configuration cannot contain control characters", word)
@@ -77,14 +79,19 @@ func (sc sandboxCommands) proxyCommand(destination ...string) (string, error) {
 	return strings.Join(words, " "), nil
 }
 
-var plainWord = regexp.MustCompile(`^[\w/.:,-]+$`)
+var (
+	plainWord = regexp.MustCompile(`^[\w/.:,-]+$`)
+	// expandable matches what ssh or a shell would interpret inside double quotes.
+	expandable = regexp.MustCompile("[%$`\"!\\\\]")
+)
 
-// quoteWord quotes an argument of a ProxyCommand. Backslashes stay outside the quotes, where all shells treat them alike.
+// quoteWord quotes an argument of a ProxyCommand. It prefers double quotes, because clients without a shell may know no others.
+// Backslashes stay outside single quotes, where all shells treat them alike.
 func quoteWord(word string) string {
 	switch {
 	case plainWord.MatchString(word):
 		return word
-	case runtime.GOOS == "windows": // ssh uses no shell there
+	case !expandable.MatchString(word), runtime.GOOS == "windows": // ssh uses no shell on Windows
 		return `"` + strings.ReplaceAll(word, `"`, `\"`) + `"`
 	}
 	return "'" + strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`).Replace(word) + "'"
