@@ -1,20 +1,13 @@
 package sshd
 
 import (
-	"bufio"
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
 	"fmt"
 	"net"
 	"sync"
 
 	"golang.org/x/crypto/ssh"
 )
-
-// version starts with "OpenSSH", because that client reports a closed output only to such servers. Without the report,
-// `ssh HOST yes | head` would never exit.
-const version = "SSH-2.0-OpenSSH_compatible Cloister"
 
 // connection is an established SSH connection.
 type connection struct {
@@ -27,13 +20,14 @@ type connection struct {
 
 // serve runs the SSH protocol until the client disconnects.
 func serve(ctx context.Context, c net.Conn, reserved []string) error {
-	cfg, err := newConfig()
-	if err != nil {
-		return err
-	}
-	batched := newBatchedConn(c) // the SSH library closes it
+	batched := newBatchedConn(c)
+	defer func() { _ = batched.Close() }()
 	go batched.send()
-	established, channels, requests, err := ssh.NewServerConn(batched, cfg)
+	greeted, cfg, err := greet(batched)
+	if err != nil {
+		return fmt.Errorf("SSH handshake: %w", err)
+	}
+	established, channels, requests, err := ssh.NewServerConn(greeted, cfg)
 	if err != nil {
 		return fmt.Errorf("SSH handshake: %w", err)
 	}
@@ -54,21 +48,4 @@ func serve(ctx context.Context, c net.Conn, reserved []string) error {
 		}
 	}
 	return nil
-}
-
-// newConfig returns a configuration with a new host key. A stored key would prove nothing, because forks and snapshots would share it.
-func newConfig() (*ssh.ServerConfig, error) {
-	_, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		return nil, fmt.Errorf("generate a host key: %w", err)
-	}
-	signer, err := ssh.NewSignerFromKey(key)
-	if err != nil {
-		return nil, fmt.Errorf("load the host key: %w", err)
-	}
-	cfg := &ssh.ServerConfig{NoClientAuth: true, ServerVersion: version}
-	cfg.Ciphers = []string{ssh.CipherAES128GCM, ssh.CipherAES256GCM} // clients prefer ChaCha20 and CTR, which are much slower in Go
-	cfg.Rand = &batchedRandom{r: bufio.NewReader(rand.Reader)}
-	cfg.AddHostKey(signer)
-	return cfg, nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/guest/sshd/sftpd"
 )
 
 // cannotExecute is the exit code of a shell for a program that it cannot start.
@@ -34,8 +36,8 @@ func (c *connection) serveSession(ctx context.Context, ch ssh.NewChannel) {
 	if err != nil {
 		return
 	}
-	// Programs detect SSH by this variable. The real addresses are not known here.
-	s := &session{conn: c, channel: channel, env: []string{"SSH_CONNECTION=127.0.0.1 0 127.0.0.1 22"}}
+	// Programs detect SSH by these variables, and bash then reads ~/.bashrc for a command. The real addresses are not known here.
+	s := &session{conn: c, channel: channel, env: []string{"SSH_CLIENT=127.0.0.1 0 22", "SSH_CONNECTION=127.0.0.1 0 127.0.0.1 22"}}
 	for r := range requests {
 		if s.wait != nil {
 			_ = r.Reply(s.control(r), nil)
@@ -91,11 +93,28 @@ func (s *session) control(r *ssh.Request) bool {
 		return s.terminal != nil && parse(r, &size) && s.terminal.resize(size.Columns, size.Rows) == nil
 	case "signal":
 		var signal struct{ Name string }
-		return s.process != nil && parse(r, &signal) && s.process.Signal(unix.SignalNum("SIG"+signal.Name)) == nil
+		return s.process != nil && parse(r, &signal) && s.signalGroup(unix.SignalNum("SIG"+signal.Name)) == nil
 	case "eow@openssh.com": // the client cannot write any more output
 		return s.stdout != nil && s.stdout.Close() == nil
 	}
 	return false
+}
+
+// signalGroup signals the shell and the commands that it runs.
+func (s *session) signalGroup(signal unix.Signal) error {
+	if err := s.process.Signal(unix.Signal(0)); err != nil { // another process may have its ID now
+		return err
+	}
+	return unix.Kill(-s.process.Pid, signal)
+}
+
+// serveSFTP serves files until the client half-closes, and returns the exit code.
+func (s *session) serveSFTP() int {
+	if err := sftpd.Serve(s.channel); err != nil {
+		s.report(err)
+		return 1
+	}
+	return 0
 }
 
 // finish sends the output, then the exit code, and then closes the channel. Clients lose the code in any other order.

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -43,11 +44,20 @@ func shellCommand(args, env []string) (*exec.Cmd, error) {
 			name = "-" + name
 		}
 		return &exec.Cmd{
-			Path: path, Args: append([]string{name}, args...), Env: slices.Concat(os.Environ(), []string{"SHELL=" + path}, env),
+			Path: path, Args: append([]string{name}, args...), Env: slices.Concat(inheritedEnv(account.Name), []string{"SHELL=" + path}, env),
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 		}, nil
 	}
 	return nil, errors.New("the image has no shell: install bash, or at least sh")
+}
+
+// inheritedEnv returns the sandbox's variables. It omits SHLVL, because only a top-level bash reads ~/.bashrc for a command.
+func inheritedEnv(account string) []string {
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "SHLVL=") })
+	if account == "" {
+		return env
+	}
+	return append([]string{"MAIL=/var/mail/" + account}, env...) // the last value of a name wins
 }
 
 // startWithPipes starts a command without a terminal. If the client disconnects, the command's pipes close and it keeps running.

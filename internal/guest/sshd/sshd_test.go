@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"strconv"
-	"strings"
 	"testing"
 
 	"github.com/pkg/sftp"
@@ -24,6 +23,7 @@ func must(t *testing.T, err error) {
 // startServer returns a function that connects to a new server, whose secret is "right", and sends a secret.
 func startServer(t *testing.T) func(secret string) net.Conn {
 	t.Helper()
+	t.Setenv("HOME", t.TempDir()) // bash reads ~/.bashrc
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	done := make(chan error, 1)
@@ -114,28 +114,9 @@ func FuzzApplyModes(f *testing.F) {
 func TestSFTPClientThatRequestsNoLimits(t *testing.T) {
 	c, err := sftp.NewClient(logIn(t, startServer(t)("right")))
 	must(t, err)
-	if _, ok := c.HasExtension(limitsExtension); !ok {
+	if _, ok := c.HasExtension("limits@openssh.com"); !ok {
 		t.Error("the limits are not announced")
 	}
 	_, err = c.Stat(t.TempDir())
 	must(t, err)
-}
-
-// FuzzSFTPStream checks that the library receives everything but a request that got a response.
-func FuzzSFTPStream(f *testing.F) {
-	const hello, limits = "\x00\x00\x00\x05\x01\x00\x00\x00\x03", "\x00\x00\x00\x1b\xc8\x00\x00\x00\x01\x00\x00\x00\x12" + limitsExtension
-	for _, input := range []string{"", hello + limits + "rest", hello + hello + limits, hello + limits[:9], hello + "\x00\x00\x00\x00", "\xff\xff\xff\xff"} {
-		f.Add(input)
-	}
-	f.Fuzz(func(t *testing.T, input string) {
-		var response strings.Builder
-		got, err := io.ReadAll(newSFTPStream(strings.NewReader(input), &response))
-		must(t, err)
-		if rest, ok := strings.CutPrefix(input, hello+limits); ok && string(got) != hello+rest {
-			t.Errorf("the library got the request: %q", got)
-		}
-		if response.Len() == 0 && string(got) != input || response.Len() > 0 && len(got) != len(input)-len(limits) {
-			t.Errorf("%q became %q, with the response %q", input, got, &response)
-		}
-	})
 }

@@ -17,6 +17,7 @@ func TestSSH(t *testing.T) {
 	for _, engine := range []string{"gvisor", "container"} {
 		t.Run(engine, func(t *testing.T) { w.create(t, "--engine "+engine).useClients(t) })
 	}
+	t.Run("other clients", w.otherClients)
 	t.Run("bad input", w.badInput)
 	t.Run("revocation", w.revocation)
 	t.Run("activity", w.activity)

@@ -1,4 +1,4 @@
-// Package ssh_test connects to sandboxes with OpenSSH's clients, rsync and git.
+// Package ssh_test connects to sandboxes with OpenSSH's clients, rsync, git, Paramiko and Ansible.
 package ssh_test
 
 import (
@@ -33,7 +33,8 @@ type workstation struct {
 func newWorkstation(tb testing.TB, shape harness.Shape) workstation {
 	tb.Helper()
 	harness.NeedRoot(tb)
-	tree, dir := harness.TinyTree(tb, "rsync", "git", "git-upload-pack", "git-receive-pack", "scp", "ssh-add", "stty", "yes", "id"), tb.TempDir()
+	tree, dir := harness.TinyTree(tb, "rsync", "git", "git-upload-pack", "git-receive-pack", "scp", "ssh-add", "stty", "yes", "id", "env", "/usr/bin/python3"), tb.TempDir()
+	addPython(tb, tree)
 	peer := filepath.Join(tree, "bin", "peer")
 	must(tb, os.Rename(filepath.Join(harness.Tree(tb, "testdata/peer"), "bin", "peer"), peer))
 	must(tb, os.Symlink(peer, filepath.Join(dir, "peer")))
