@@ -86,7 +86,7 @@ func TestVMInside(t *testing.T) {
 		t.Errorf("kill through the sandbox API: exit code %d; want a conflict", code)
 	}
 	web := &http.Client{Timeout: vmWaitTimeout}
-	get := func(port, token string) (int, string) {
+	open := func(port, token string) *http.Response {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, d.ProxyURL+"/sandbox/"+v.ID+"/"+port+"/", http.NoBody)
 		if err != nil {
@@ -97,6 +97,11 @@ func TestVMInside(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		return resp
+	}
+	get := func(port, token string) (int, string) {
+		t.Helper()
+		resp := open(port, token)
 		body, err := io.ReadAll(resp.Body)
 		if err != nil {
 			t.Fatal(err)
@@ -118,6 +123,22 @@ func TestVMInside(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("8080", v.TrafficToken, http.StatusOK, "from inside")
+
+	leaked := v.TrafficToken
+	run("vm", "exec", "web", `mkdir /tmp/cgi-bin; printf '#!/bin/sh\necho Content-Type: text/plain; echo; while echo more; do sleep 1; done' >/tmp/cgi-bin/open; chmod +x /tmp/cgi-bin/open`)
+	stream := open("8080/cgi-bin/open", leaked)
+	run("vm", "rotate-token", "web")
+	if body, err := io.ReadAll(stream.Body); err == nil || os.IsTimeout(err) || stream.StatusCode != http.StatusOK {
+		t.Errorf("an open request after the rotation: status %d, %.40q, %v", stream.StatusCode, body, err)
+	}
+	_ = stream.Body.Close()
+	expect("8080", leaked, http.StatusForbidden, "traffic access token")
+	if v, err = d.Client().GetVM(t.Context(), "web"); err != nil {
+		t.Fatal(err)
+	}
+	if out, _ := d.CLI(t.Context(), "upgrade", "--check-downgrade", "0.4"); !strings.Contains(out, "first tokens") {
+		t.Errorf("the downgrade check omits the rotation: %s", out)
+	}
 
 	d.Signal(syscall.SIGKILL)
 	d.Up()

@@ -27,6 +27,6 @@ func (vc commands) vm() *cobra.Command {
 			"  cloister vm console web",
 	}, vc.withWait(vc.create()), vc.list(), vc.show(), vc.withWait(vc.start()), vc.stop(), vc.withWait(vc.restart()), vc.action("reset", "Hard-reset VMs, without a guest shutdown"),
 		vc.action("pause", "Pause VMs, keeping their state in memory"), vc.action("resume", "Resume paused or suspended VMs"),
-		vc.wait(), vc.export(), vc.protect(), vc.iso(), vc.password(),
+		vc.wait(), vc.export(), vc.protect(), vc.iso(), vc.password(), vc.rotateToken(),
 		vc.rename(), vc.duplicate(), vc.move(), vc.resize(), vc.autoStart(), vc.ports(), vc.setEgress(), vc.snapshot(), vc.rollback(), vc.forget(), vc.remove(), vc.console(), vc.vnc(), vc.screenshot(), vc.ssh(), vc.guestCommands().Exec(), vc.guestCommands().Shell(), vc.guestCommands().Copy(), vc.agent(), vc.connect(), vc.credential(), vc.recoverable(), vc.recover(), vc.clean())
 }

@@ -231,6 +231,25 @@ func (vc commands) ports() *cobra.Command {
 	}
 }
 
+func (vc commands) rotateToken() *cobra.Command {
+	return &cobra.Command{
+		Use:   "rotate-token NAME...",
+		Short: "Invalidate all traffic tokens of VMs",
+		Long: "Invalidate all traffic tokens of the VMs, and the access tokens of their guest agents.\n\n" +
+			"Connections that used them close within 5 seconds. The VMs continue to run. If a VM's ports are closed,\n" +
+			"`cloister vm show` prints its new traffic token.",
+		Example:           "  cloister vm rotate-token web",
+		Args:              command.OneOrMore("VMs"),
+		ValidArgsFunction: vc.Complete(0, vmNames),
+		RunE: func(c *cobra.Command, names []string) error {
+			return vc.Each(c.Context(), names, func(cn *clientconn.Conn, name string) error {
+				_, err := cn.API.RotateVMToken(c.Context(), name)
+				return err
+			})
+		},
+	}
+}
+
 func (vc commands) setEgress() *cobra.Command {
 	return vc.SetEgress(&cobra.Command{
 		Use:               "set-egress NAME",

@@ -34,7 +34,7 @@ type downgrade struct {
 	dataDir string
 	minor   int
 	losses  []Loss
-	// rotated has the IDs of the sandboxes whose tokens were rotated.
+	// rotated has the IDs of the sandboxes and VMs whose tokens were rotated.
 	rotated map[string]bool
 }
 
@@ -155,6 +155,7 @@ func (d *downgrade) checkVMs(ctx context.Context) error {
 		d.add(2, true, Loss{"VM", v.Project, v.Name, "cannot run"})
 		d.add(3, restricts(v.Egress), Loss{"VM", v.Project, v.Name, "gets internet access"})
 		d.add(3, hardware, Loss{"VM", v.Project, v.Name, "loses its hardware settings, and may not boot"})
+		d.add(5, d.rotated[v.ID], Loss{"VM", v.Project, v.Name, "accepts its first tokens again"})
 		d.add(3, v.Protected, Loss{"VM", v.Project, v.Name, "loses its protection against deletion"})
 	}
 	return err

@@ -83,7 +83,7 @@ var effects = map[effect][]string{
 		"PATCH /templates/{id}", "PATCH /v2/templates/{id}", "DELETE /templates/tags", "DELETE /templates/{id}",
 		"POST /v1/volumes/{id}/recover", "POST /v1/volumes/{id}/rotate-token", "DELETE /v1/volumes/{id}", "DELETE /volumes/{id}", "PATCH /volumecontent/{id}/path", "DELETE /volumecontent/{id}/path",
 		"POST /v1/networks/{name}/exposure", "DELETE /v1/networks/{name}",
-		"POST /v1/vms/{id}/password", "POST /v1/workshops/{id}/place/restart",
+		"POST /v1/vms/{id}/password", "POST /v1/vms/{id}/rotate-token", "POST /v1/workshops/{id}/place/restart",
 		"POST /v1/vms/{id}/actions/{action}", "POST /v1/vms/{id}/snapshots/{name}/rollback", "DELETE /v1/vms/{id}/snapshots/{name}", "DELETE /v1/vms/{id}/credentials/{name}", "DELETE /v1/vms/{id}",
 		"POST /vms/{id}/start", "POST /vms/{id}/stop", "DELETE /vms/{id}", "DELETE /v1/images/{id}",
 		"POST /v1/workshops/{id}/link", "POST /v1/workshops/{id}/participants/{participant}/link", "POST /v1/workshops/{id}/participants/{participant}/reset", "POST /v1/workshops/{id}/place/reset",

@@ -32,9 +32,9 @@ func (c *Cluster) MayDelete(ctx context.Context) error {
 	return nil
 }
 
-// IsGone reports whether a sandbox cannot run again. One on an offline node can.
+// IsGone reports whether a sandbox or VM cannot run again. One on an offline node can.
 func (c *Cluster) IsGone(id types.SandboxID) bool {
-	if c.Index.Has(id) && !c.Index.IsDeleted(id) || c.Records.Any(id) || c.Points.Has(id) {
+	if _, isVM := c.VMs.get(id); isVM || c.Index.Has(id) && !c.Index.IsDeleted(id) || c.Records.Any(id) || c.Points.Has(id) {
 		return false
 	}
 	_, known := c.Nodes.Record(id.Node())

@@ -85,6 +85,7 @@ func serverEvents() []EventType {
 		{"vm_moved", "a VM and its disk were moved to another node"},
 		{"vm_recovered", "the record of a VM that was found on a node was restored"},
 		{"vm_removed", "a VM and its disk were deleted"},
+		{"vm_tokens_rotated", "a VM's traffic and access tokens were rotated"},
 		{"vm_credential_created", "a console and SSH credential was created for a VM"},
 		{"vm_credential_revoked", "a VM credential was revoked"},
 		{"workshop_created", "a workshop was created"},

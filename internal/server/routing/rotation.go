@@ -14,7 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
-// rotations has a secret for each sandbox whose tokens were rotated. Only servers know it, so a rotation needs neither the guest nor its node.
+// rotations has a secret for each sandbox or VM whose tokens were rotated. Only servers know it, so a rotation needs neither the guest nor its node.
 type rotations struct {
 	records cluster.Documents
 	// writing is held across a write to records.
@@ -34,7 +34,7 @@ func (r *rotations) replace(ctx context.Context, id types.SandboxID) error {
 	defer r.writing.Unlock()
 	secret := []byte(rand.Text())
 	if err := r.records.Put(ctx, string(id), secret); err != nil {
-		return fmt.Errorf("rotate the tokens of sandbox %s: %w", id, err)
+		return fmt.Errorf("rotate the tokens of %s: %w", id, err)
 	}
 	r.secrets.Store(id, secret)
 	return nil
@@ -61,6 +61,17 @@ func (rt *Router) RotateTokens(ctx context.Context, box *types.Sandbox) error {
 	if err := cluster.CheckSandbox(box.ID); err != nil {
 		return err
 	}
+	return rt.rotate(ctx, box, cluster.Event{Type: "tokens_rotated", SandboxID: box.ID, Message: "the sandbox's tokens were rotated"})
+}
+
+// RotateVMTokens is RotateTokens for a VM.
+func (rt *Router) RotateVMTokens(ctx context.Context, v *types.VM) error {
+	return rt.rotate(ctx, new(v.AsSandbox(types.VMStatus{}, "")), cluster.Event{
+		Type: "vm_tokens_rotated", Message: "VM " + v.Name + ": its tokens were rotated", Fields: map[string]string{"vm_id": string(v.ID), "name": v.Name},
+	})
+}
+
+func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Event) error {
 	switch outdated := rt.OutdatedProxies(types.SecurityLevelTokens); {
 	case rt.rotations.records == nil:
 		return errdefs.Unsupportedf("tokens are managed by the cluster: send the request to the server")
@@ -73,11 +84,12 @@ func (rt *Router) RotateTokens(ctx context.Context, box *types.Sandbox) error {
 		return err
 	}
 	rt.cluster.Routes.TokensChanged(box.ID)
-	rt.cluster.Emit(ctx, cluster.Event{Type: "tokens_rotated", SandboxID: box.ID, NodeID: box.NodeID, Project: box.Project, Message: "the sandbox's tokens were rotated"})
+	e.NodeID, e.Project = box.NodeID, box.Project
+	rt.cluster.Emit(ctx, e)
 	return nil
 }
 
-// Rotated returns the sandboxes whose tokens were rotated. Some may have ended.
+// Rotated returns the sandboxes and VMs whose tokens were rotated. Some may have ended.
 func (rt *Router) Rotated() map[string]bool {
 	all := map[string]bool{}
 	for id := range rt.rotations.secrets.Range {

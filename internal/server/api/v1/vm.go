@@ -69,6 +69,12 @@ func vmRoutes(s *server.Server) []httpio.Route {
 			Request:     httpio.JSONBody[client.VMActionRequest]().OrEmpty(), Responses: httpio.OK[client.VM](), Errors: []int{400, 404, 409, 501, 503},
 		},
 		{
+			Method: "POST", Path: "/v1/vms/{id}/rotate-token", Handle: h.rotateToken, Permission: rbac.UseProject,
+			ID: "rotateVMToken", Summary: "Invalidate all traffic tokens of a VM, and the access tokens of its guest agent.",
+			Description: "Connections that used them close within 5 seconds.",
+			Params:      []httpio.Param{vmParam}, Responses: httpio.OK[client.VM](), Errors: []int{404, 501, 503},
+		},
+		{
 			Method: "POST", Path: "/v1/vms/{id}/duplicate", Handle: h.duplicate, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "create", Resource: "vms"},
 			ID: "duplicateVM", Summary: "Duplicate a stopped VM with its disk, snapshots and size.",
 			Params:  []httpio.Param{vmParam},
@@ -153,6 +159,21 @@ func (h *vmHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	return h.writeWithToken(w, r, v)
+}
+
+func (h *vmHandler) rotateToken(w http.ResponseWriter, r *http.Request) error {
+	v, err := h.vms.Get(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	if err := h.router.RotateVMTokens(r.Context(), &v.VM); err != nil {
+		return err
+	}
+	return h.writeWithToken(w, r, v)
+}
+
+func (h *vmHandler) writeWithToken(w http.ResponseWriter, r *http.Request, v vms.VM) error {
 	out := vmToWire(v)
 	if caller := httpio.CallerOf(r); caller.MayUse() {
 		box := v.AsSandbox(v.Status, "")
@@ -194,6 +215,9 @@ func (h *vmHandler) remove(w http.ResponseWriter, r *http.Request) error {
 // defaultGrace is the time that a guest gets to shut down.
 const defaultGrace = time.Minute
 
+// maxGraceSeconds is the most that nodes accept.
+const maxGraceSeconds = 3600
+
 func (h *vmHandler) command(w http.ResponseWriter, r *http.Request) error {
 	var body client.VMActionRequest
 	if _, err := httpio.ReadOptional(w, r, &body); err != nil {
@@ -203,11 +227,11 @@ func (h *vmHandler) command(w http.ResponseWriter, r *http.Request) error {
 	if !action.Valid() {
 		return errdefs.Invalidf("action %.40q: must be one of %q", action, types.VMActions())
 	}
-	if body.GraceSeconds != nil {
-		var err error
-		if grace, err = httpio.Seconds("grace_seconds", *body.GraceSeconds); err != nil {
-			return err
+	if n := body.GraceSeconds; n != nil {
+		if *n < 0 || *n > maxGraceSeconds {
+			return errdefs.Invalidf("grace_seconds %d: must be 0 to %d", *n, maxGraceSeconds)
 		}
+		grace = time.Duration(*n) * time.Second
 	}
 	return writeVM(w)(h.vms.Command(r.Context(), r.PathValue("id"), action, grace))
 }
