@@ -358,6 +358,9 @@ func (g *generator) paramSchema(p httpio.Param) object {
 		values, _ := s["enum"].([]any)
 		s["enum"] = append(values, value)
 	}
+	if p.Max != 0 {
+		s["maximum"] = p.Max
+	}
 	if r := p.Range; r != nil {
 		s["minimum"], s["maximum"], s["default"] = r.Min, r.Max, r.Default
 	}

@@ -19,6 +19,7 @@ Generated from the route declarations by 'go test ./internal/server/api -update'
 
 The server has its own API below '/v1' and an [E2B-compatible API](#e2b-compatible-routes) on the same port.
 'GET /v1/openapi.json' returns the '/v1' API as an OpenAPI 3.1 document. Bodies are JSON unless noted, and times are in RFC 3339 format.
+A number above its maximum gets status 400. Settings and nodes can have lower [limits](limits.md): for example, 'max-timeout' limits each timeout of a sandbox.
 
 %s
 
@@ -114,7 +115,7 @@ func (g *generator) reference(all []httpio.Route) string {
 		if inOpenAPI(&r) {
 			g.writeOperation(m, &r)
 		} else {
-			m.row(code(r.Pattern()), permissionText(&r), r.Summary)
+			m.row(code(r.Pattern()), permissionText(&r), r.Summary+g.maximumsText(&r))
 		}
 	}
 	m.printf("\n## Types\n\nA required field is always present in responses. Other fields may be absent when they are empty or zero.\n")
@@ -264,6 +265,7 @@ func schemaText(s object) string {
 		{"maxItems", "Maximum items"},
 		{"minimum", "Minimum"},
 		{"maximum", "Maximum"},
+		{requestMaximum, "Maximum in a request"},
 		{"default", "Default"},
 	} {
 		if v, ok := s[k[0]]; ok {

@@ -22,6 +22,10 @@ const (
 	minMilliCPU    = 100
 	minMemoryBytes = 64 << 20
 	minDiskBytes   = 64 << 20
+
+	// MaxCPUs and maxBytes exceed any node, and leave room for sums and products.
+	MaxCPUs  = 1_000_000
+	maxBytes = 1 << 50
 )
 
 // CheckMetadata rejects metadata that exceeds the limits or has an empty key. Errors: ErrInvalid.
@@ -81,7 +85,7 @@ func (l Limits) CheckTimeout(d time.Duration, least time.Duration) error {
 	return nil
 }
 
-// CheckResources rejects resources below the minimum. The scheduler checks whether a node is large enough.
+// CheckResources rejects resources outside the limits. The scheduler checks whether a node is large enough.
 func CheckResources(r types.Resources) error {
 	switch {
 	case r.MilliCPU < minMilliCPU:
@@ -90,6 +94,19 @@ func CheckResources(r types.Resources) error {
 		return errdefs.Invalidf("%s of memory: must be at least %s", types.FormatBytes(r.MemoryBytes), types.FormatBytes(minMemoryBytes))
 	case r.DiskBytes < minDiskBytes:
 		return errdefs.Invalidf("%s of disk: must be at least %s", types.FormatBytes(r.DiskBytes), types.FormatBytes(minDiskBytes))
+	}
+	return CheckMaximums(r)
+}
+
+// CheckMaximums rejects amounts that are too large for the accounting of quotas and nodes. Errors: ErrInvalid.
+func CheckMaximums(r types.Resources) error {
+	switch {
+	case r.MilliCPU > MaxCPUs*1000:
+		return errdefs.Invalidf("%.10g CPUs: must be at most %d", float64(r.MilliCPU)/1000, MaxCPUs)
+	case r.MemoryBytes > maxBytes:
+		return errdefs.Invalidf("%d bytes of memory: must be at most 1 PiB", r.MemoryBytes)
+	case r.DiskBytes > maxBytes:
+		return errdefs.Invalidf("%d bytes of disk: must be at most 1 PiB", r.DiskBytes)
 	}
 	return nil
 }

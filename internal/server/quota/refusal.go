@@ -21,7 +21,7 @@ func check(whose string, q types.Quota, used, want types.QuotaUse) error {
 		{q.MemoryBytes, used.MemoryBytes, want.MemoryBytes, "memory", "memory", types.FormatBytes},
 		{q.DiskBytes, used.DiskBytes, want.DiskBytes, "disk", "disk", types.FormatBytes},
 	} {
-		if part.limit == 0 || part.want <= 0 || part.used+part.want <= part.limit {
+		if part.limit == 0 || part.want <= 0 || part.used <= part.limit-part.want { // a sum could overflow
 			continue
 		}
 		remedy := "Kill or pause sandboxes"

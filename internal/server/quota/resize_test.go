@@ -1,6 +1,7 @@
 package quota_test
 
 import (
+	"math"
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -25,5 +26,19 @@ func TestConcurrentResizesShareTheQuota(t *testing.T) {
 	first.Cancel()
 	if _, err := grow("b"); err != nil {
 		t.Errorf("after the first has failed: %v", err)
+	}
+}
+
+func TestHugeRequestDoesNotOverflowTheQuota(t *testing.T) {
+	b := quota.NewTracker()
+	b.Set("", types.Quota{MemoryBytes: 2 << 30, DiskBytes: 2 << 30})
+	for _, id := range []types.SandboxID{"a", "b"} {
+		b.Observe(&types.Sandbox{ID: id, State: types.StateRunning, Resources: types.Resources{MemoryBytes: 1 << 30, DiskBytes: 1 << 30}})
+	}
+	if _, err := b.Take(t.Context(), quota.Request{Sandbox: "a", Size: types.Resources{MemoryBytes: math.MaxInt64}}); errdefs.CodeOf(err) != errdefs.CodeQuota {
+		t.Errorf("a resize: got %v, want a full quota", err)
+	}
+	if err := b.ChargeDisk("", math.MaxInt64); errdefs.CodeOf(err) != errdefs.CodeQuota {
+		t.Errorf("a volume: got %v, want a full quota", err)
 	}
 }

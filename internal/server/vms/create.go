@@ -288,3 +288,11 @@ func (vs *Manager) createAt(ctx context.Context, node types.NodeID, v *types.VM,
 	}
 	return err
 }
+
+// RequestedSize converts the size in a request, in which 0 selects a default. Errors: ErrInvalid for the number of CPUs.
+func RequestedSize(cpus int, memoryBytes, diskBytes int64) (types.Resources, error) {
+	if cpus < 0 || cpus > maxCPUs {
+		return types.Resources{}, errdefs.Invalidf("%d CPUs: must be 1 to %d", cpus, maxCPUs)
+	}
+	return types.Resources{MilliCPU: int64(cpus) * 1000, MemoryBytes: memoryBytes, DiskBytes: diskBytes}, nil
+}

@@ -129,7 +129,7 @@ func (s *Manager) copyFiles(ctx context.Context, v *types.Volume, from types.Vol
 // Resize increases the size limit of a volume.
 // Errors: ErrNotFound, ErrInvalid for a smaller size, ErrConflict if the volume has no limit or is mounted, ErrExhausted.
 func (s *Manager) Resize(ctx context.Context, ref string, size int64) (Volume, error) {
-	if err := types.CheckVolumeSize(size); err != nil {
+	if err := checkSize(size); err != nil {
 		return Volume{}, err
 	}
 	v, err := s.getManaged(ctx, ref, "resized")
@@ -193,4 +193,8 @@ func (s *Manager) grow(ctx context.Context, v types.Volume, size int64) error {
 	}
 	_, err = s.cfg.Records.UpdateVolume(ctx, v, func(v *types.Volume) error { v.SizeBytes = size; return nil })
 	return err
+}
+
+func checkSize(size int64) error {
+	return cmp.Or(types.CheckVolumeSize(size), cluster.CheckMaximums(types.Resources{DiskBytes: size}))
 }

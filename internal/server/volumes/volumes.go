@@ -121,7 +121,7 @@ func (s *Manager) Create(ctx context.Context, req Request) (types.Volume, error)
 		return s.offer(ctx, &req)
 	}
 	if req.SizeBytes != 0 {
-		if err := types.CheckVolumeSize(req.SizeBytes); err != nil {
+		if err := checkSize(req.SizeBytes); err != nil {
 			return types.Volume{}, err
 		}
 	}

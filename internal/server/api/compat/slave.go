@@ -117,12 +117,14 @@ func rejectHeartbeat(http.ResponseWriter, *http.Request) error {
 
 var nameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
+type addSlaveRequest struct {
+	Name     string `json:"name"`
+	Hostname string `json:"hostname"`
+}
+
 // add responds with a join command, because a host can only become a node by joining.
 func (h *slaveHandler) add(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Name     string `json:"name"`
-		Hostname string `json:"hostname"`
-	}
+	var body addSlaveRequest
 	if _, err := httpio.ReadOptional(w, r, &body); err != nil {
 		return err
 	}

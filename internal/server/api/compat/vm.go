@@ -47,9 +47,9 @@ type createVMRequest struct {
 	Name    string   `json:"name"`
 	Image   string   `json:"image"`
 	SlaveID string   `json:"slave_id"`
-	CPU     int      `json:"cpu"`
-	Memory  int64    `json:"memory"`
-	Disk    int64    `json:"disk"`
+	CPU     int      `json:"cpu" maximum:"255"`
+	Memory  int64    `json:"memory" maximum:"4194304"`
+	Disk    int64    `json:"disk" maximum:"65536"`
 	User    string   `json:"user"`
 	SSHKeys []string `json:"ssh_keys"`
 }

@@ -27,10 +27,10 @@ func keyRoutes(s *server.Server) []httpio.Route {
 	h := &keyHandler{keys: s.APIKeys, users: s.Users}
 	return []httpio.Route{
 		{Method: "GET", Path: "/api-keys", Handle: h.list, Permission: rbac.AdminProject, Summary: "List API keys."},
-		{Method: "POST", Path: "/api-keys", Handle: h.create, Permission: rbac.AdminProject, Summary: "Create an API key with the role sandboxes."},
-		{Method: "PATCH", Path: "/api-keys/{id}", Handle: h.rename, Permission: rbac.AdminProject, Summary: "Rename an API key."},
+		{Method: "POST", Path: "/api-keys", Handle: h.create, Permission: rbac.AdminProject, Summary: "Create an API key with the role sandboxes.", Request: httpio.JSONBody[nameBody]()},
+		{Method: "PATCH", Path: "/api-keys/{id}", Handle: h.rename, Permission: rbac.AdminProject, Summary: "Rename an API key.", Request: httpio.JSONBody[nameBody]()},
 		{Method: "DELETE", Path: "/api-keys/{id}", Handle: h.revoke, Permission: rbac.AdminProject, Summary: "Revoke an API key."},
-		{Method: "POST", Path: "/access-tokens", Handle: h.createAccessToken, Permission: rbac.Self, Summary: "Create a key for the calling user."},
+		{Method: "POST", Path: "/access-tokens", Handle: h.createAccessToken, Permission: rbac.Self, Summary: "Create a key for the calling user.", Request: httpio.JSONBody[nameBody]()},
 		{Method: "DELETE", Path: "/access-tokens/{id}", Handle: h.revokeAccessToken, Permission: rbac.Self, Summary: "Revoke one of the calling user's keys."},
 	}
 }

@@ -1,6 +1,7 @@
 package e2b
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -39,4 +40,14 @@ func sandboxID(r *http.Request) (types.SandboxID, error) {
 		return "", errdefs.NotFoundf("sandbox %.80q was not found", r.PathValue("id"))
 	}
 	return id, nil
+}
+
+// maximums documents the numeric query parameters of a route.
+type maximums map[string]int64
+
+func (m maximums) params() (all []httpio.Param) {
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		all = append(all, httpio.QueryParam[int64](name, "").AtMost(m[name]))
+	}
+	return all
 }

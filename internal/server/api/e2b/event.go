@@ -14,6 +14,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/webhook"
 )
 
+const maxEvents, maxEventOffset = 100, 1_000_000
+
 // eventHandler serves the lifecycle events of sandboxes.
 type eventHandler struct {
 	cluster  *cluster.Cluster
@@ -23,8 +25,8 @@ type eventHandler struct {
 func eventRoutes(s *server.Server) []httpio.Route {
 	h := &eventHandler{cluster: s.Cluster, webhooks: s.Webhooks}
 	return []httpio.Route{
-		{Method: "GET", Path: "/events/sandboxes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List the lifecycle events of all sandboxes."},
-		{Method: "GET", Path: "/events/sandboxes/{id}", Handle: h.list, Permission: rbac.ViewProject, Summary: "List a sandbox's lifecycle events."},
+		{Method: "GET", Path: "/events/sandboxes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List the lifecycle events of all sandboxes.", Params: maximums{"limit": maxEvents, "offset": maxEventOffset}.params()},
+		{Method: "GET", Path: "/events/sandboxes/{id}", Handle: h.list, Permission: rbac.ViewProject, Summary: "List a sandbox's lifecycle events.", Params: maximums{"limit": maxEvents, "offset": maxEventOffset}.params()},
 	}
 }
 
@@ -68,10 +70,10 @@ func (h *eventHandler) list(w http.ResponseWriter, r *http.Request) error {
 }
 
 func eventQuery(r *http.Request) (cluster.EventQuery, error) {
-	const defaultEvents, maxEvents, maxOffset = 10, 100, 1_000_000
+	const defaultEvents = 10
 	values, err := httpio.Query(r)
 	limit, limitErr := httpio.Int(values, "limit", 1, maxEvents, defaultEvents)
-	offset, offsetErr := httpio.Int(values, "offset", 0, maxOffset, 0)
+	offset, offsetErr := httpio.Int(values, "offset", 0, maxEventOffset, 0)
 	oldest, orderErr := httpio.Bool(values, "orderAsc")
 	kinds, typesErr := webhook.LifecycleTypes(commaList(values["types"]))
 	q := cluster.EventQuery{Types: kinds, Oldest: oldest, Offset: int(offset), Limit: int(limit)}

@@ -19,10 +19,12 @@ func kind(memory *bool) types.CheckpointKind {
 	return types.CheckpointMemory
 }
 
+type pauseBody struct {
+	Memory *bool `json:"memory"`
+}
+
 func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Memory *bool `json:"memory"`
-	}
+	var body pauseBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err
@@ -42,7 +44,7 @@ func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
 
 // connectBody is the body of connect and resume. If Memory is false, a paused sandbox boots from its files.
 type connectBody struct {
-	Timeout *int64 `json:"timeout"`
+	Timeout *int64 `json:"timeout" maximum:"2147483647"`
 	Memory  *bool  `json:"memory"`
 	// AutoPause only applies to resume.
 	AutoPause *bool `json:"autoPause"`
@@ -134,11 +136,13 @@ type forkErrorWire struct {
 	ErrorCode string `json:"error_code,omitempty"`
 }
 
+type forkBody struct {
+	Count   *int64 `json:"count" maximum:"100"`
+	Timeout *int64 `json:"timeout" maximum:"2147483647"`
+}
+
 func (h *sandboxHandler) fork(w http.ResponseWriter, r *http.Request) error {
-	body := struct {
-		Count   *int64 `json:"count"`
-		Timeout *int64 `json:"timeout"`
-	}{}
+	var body forkBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err

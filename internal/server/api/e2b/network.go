@@ -44,12 +44,14 @@ type iamWire struct {
 	} `json:"tokens"`
 }
 
+type networkBody struct {
+	outbound
+	AllowInternetAccess *bool `json:"allow_internet_access"`
+}
+
 // updateNetwork replaces the outbound rules. It clears whatever the request omits.
 func (h *sandboxHandler) updateNetwork(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		outbound
-		AllowInternetAccess *bool `json:"allow_internet_access"`
-	}
+	var body networkBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err

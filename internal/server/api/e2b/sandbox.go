@@ -28,25 +28,25 @@ type sandboxHandler struct {
 func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 	h := &sandboxHandler{sandboxes: s.Sandboxes, router: s.Routing, cluster: s.Cluster, domain: domain}
 	return []httpio.Route{
-		{Method: "POST", Path: "/v2/sandboxes", Handle: h.create, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox."},
-		{Method: "POST", Path: "/sandboxes", Handle: h.createLegacy, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox (legacy)."},
-		{Method: "POST", Path: "/v2/sandboxes/{id}/connect", Handle: h.connect, Permission: rbac.UseProject, Summary: "Connect to a sandbox, and resume it if it is paused."},
-		{Method: "POST", Path: "/sandboxes/{id}/connect", Handle: h.connectLegacy, Permission: rbac.UseProject, Summary: "Connect to a sandbox (legacy)."},
-		{Method: "GET", Path: "/v2/sandboxes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List running and paused sandboxes."},
+		{Method: "POST", Path: "/v2/sandboxes", Handle: h.create, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox.", Request: httpio.JSONBody[newSandbox]()},
+		{Method: "POST", Path: "/sandboxes", Handle: h.createLegacy, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox (legacy).", Request: httpio.JSONBody[newSandbox]()},
+		{Method: "POST", Path: "/v2/sandboxes/{id}/connect", Handle: h.connect, Permission: rbac.UseProject, Summary: "Connect to a sandbox, and resume it if it is paused.", Request: httpio.JSONBody[connectBody]()},
+		{Method: "POST", Path: "/sandboxes/{id}/connect", Handle: h.connectLegacy, Permission: rbac.UseProject, Summary: "Connect to a sandbox (legacy).", Request: httpio.JSONBody[connectBody]()},
+		{Method: "GET", Path: "/v2/sandboxes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List running and paused sandboxes.", Params: maximums{"limit": maxPage}.params()},
 		{Method: "GET", Path: "/sandboxes", Handle: h.listLegacy, Permission: rbac.ViewProject, Summary: "List running sandboxes (legacy)."},
 		{Method: "GET", Path: "/sandboxes/metrics", Handle: h.listMetrics, Permission: rbac.ViewProject, Summary: "Get the latest metrics of several sandboxes."},
 		{Method: "GET", Path: "/sandboxes/{id}", Handle: h.get, Permission: rbac.ViewProject, Summary: "Get a sandbox."},
 		{Method: "DELETE", Path: "/sandboxes/{id}", Handle: h.kill, Permission: rbac.UseProject, Summary: "Kill a sandbox."},
-		{Method: "POST", Path: "/sandboxes/{id}/timeout", Handle: h.setTimeout, Permission: rbac.UseProject, Summary: "Set a sandbox's timeout."},
-		{Method: "POST", Path: "/sandboxes/{id}/refreshes", Handle: h.refresh, Permission: rbac.UseProject, Summary: "Extend a sandbox's timeout."},
-		{Method: "POST", Path: "/sandboxes/{id}/pause", Handle: h.pause, Permission: rbac.UseProject, Summary: "Pause a sandbox."},
-		{Method: "POST", Path: "/sandboxes/{id}/resume", Handle: h.resume, Permission: rbac.UseProject, Summary: "Resume a paused sandbox (legacy)."},
-		{Method: "POST", Path: "/sandboxes/{id}/fork", Handle: h.fork, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Fork a sandbox."},
-		{Method: "GET", Path: "/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a sandbox's metrics."},
-		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log."},
-		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy)."},
-		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.updateNetwork, Permission: rbac.UseProject, Summary: "Replace a running sandbox's outbound rules."},
-		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Change a running sandbox's metadata."},
+		{Method: "POST", Path: "/sandboxes/{id}/timeout", Handle: h.setTimeout, Permission: rbac.UseProject, Summary: "Set a sandbox's timeout.", Request: httpio.JSONBody[timeoutBody]()},
+		{Method: "POST", Path: "/sandboxes/{id}/refreshes", Handle: h.refresh, Permission: rbac.UseProject, Summary: "Extend a sandbox's timeout.", Request: httpio.JSONBody[refreshBody]()},
+		{Method: "POST", Path: "/sandboxes/{id}/pause", Handle: h.pause, Permission: rbac.UseProject, Summary: "Pause a sandbox.", Request: httpio.JSONBody[pauseBody]()},
+		{Method: "POST", Path: "/sandboxes/{id}/resume", Handle: h.resume, Permission: rbac.UseProject, Summary: "Resume a paused sandbox (legacy).", Request: httpio.JSONBody[connectBody]()},
+		{Method: "POST", Path: "/sandboxes/{id}/fork", Handle: h.fork, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Fork a sandbox.", Request: httpio.JSONBody[forkBody]()},
+		{Method: "GET", Path: "/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a sandbox's metrics.", Params: maximums{"start": httpio.LastSecond, "end": httpio.LastSecond}.params()},
+		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log.", Params: maximums{"limit": maxLogs, "cursor": httpio.LastSecond * 1000}.params()},
+		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy).", Params: maximums{"limit": maxLogs, "start": httpio.LastSecond * 1000}.params()},
+		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.updateNetwork, Permission: rbac.UseProject, Summary: "Replace a running sandbox's outbound rules.", Request: httpio.JSONBody[networkBody]()},
+		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Change a running sandbox's metadata.", Request: httpio.JSONBody[metadataBody]()},
 	}
 }
 
@@ -195,15 +195,17 @@ func (h *sandboxHandler) kill(w http.ResponseWriter, r *http.Request) error {
 	return httpio.Empty(w)
 }
 
+type metadataBody struct {
+	Metadata map[string]string `json:"metadata"`
+}
+
 // update changes the metadata.
 func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	id, err := sandboxID(r)
 	if err != nil {
 		return err
 	}
-	var body struct {
-		Metadata map[string]string `json:"metadata"`
-	}
+	var body metadataBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}

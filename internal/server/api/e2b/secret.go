@@ -12,16 +12,19 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/secrets"
 )
 
+// maxSecrets limits a page.
+const maxSecrets = 100
+
 // secretHandler serves secrets.
 type secretHandler struct{ secrets *secrets.Manager }
 
 func secretRoutes(s *server.Server) []httpio.Route {
 	h := &secretHandler{secrets: s.Secrets}
 	return []httpio.Route{
-		{Method: "GET", Path: "/secrets", Handle: h.list, Permission: rbac.ViewProject, Summary: "List secrets, without their values."},
-		{Method: "POST", Path: "/secrets", Handle: h.create, Permission: rbac.UseProject, Summary: "Create a secret."},
+		{Method: "GET", Path: "/secrets", Handle: h.list, Permission: rbac.ViewProject, Summary: "List secrets, without their values.", Params: maximums{"limit": maxSecrets}.params()},
+		{Method: "POST", Path: "/secrets", Handle: h.create, Permission: rbac.UseProject, Summary: "Create a secret.", Request: httpio.JSONBody[secretBody]()},
 		{Method: "GET", Path: "/secrets/{id}", Handle: h.get, Permission: rbac.ViewProject, Summary: "Get a secret, without its value."},
-		{Method: "POST", Path: "/secrets/{id}", Handle: h.rotate, Permission: rbac.UseProject, Summary: "Replace a secret's value."},
+		{Method: "POST", Path: "/secrets/{id}", Handle: h.rotate, Permission: rbac.UseProject, Summary: "Replace a secret's value.", Request: httpio.JSONBody[secretBody]()},
 		{Method: "DELETE", Path: "/secrets/{id}", Handle: h.delete, Permission: rbac.UseProject, Summary: "Delete a secret."},
 	}
 }
@@ -43,7 +46,6 @@ type secretWire struct {
 
 // list returns one page. Its token is the project and name of the last secret.
 func (h *secretHandler) list(w http.ResponseWriter, r *http.Request) error {
-	const maxSecrets = 100
 	q, err := httpio.Query(r)
 	if err != nil {
 		return err

@@ -20,8 +20,8 @@ type snapshotHandler struct {
 func snapshotRoutes(s *server.Server) []httpio.Route {
 	h := &snapshotHandler{sandboxes: s.Sandboxes, templates: s.Templates}
 	return []httpio.Route{
-		{Method: "POST", Path: "/sandboxes/{id}/snapshots", Handle: h.create, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Create a snapshot of a sandbox."},
-		{Method: "GET", Path: "/snapshots", Handle: h.list, Permission: rbac.ViewProject, Summary: "List snapshots."},
+		{Method: "POST", Path: "/sandboxes/{id}/snapshots", Handle: h.create, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Create a snapshot of a sandbox.", Request: httpio.JSONBody[snapshotBody]()},
+		{Method: "GET", Path: "/snapshots", Handle: h.list, Permission: rbac.ViewProject, Summary: "List snapshots.", Params: maximums{"limit": maxPage}.params()},
 	}
 }
 
@@ -34,11 +34,13 @@ func snapshotToWire(s templates.Snapshot) snapshotWire {
 	return snapshotWire{SnapshotID: s.ID(), Names: nonNil(s.Template.Names)}
 }
 
+type snapshotBody struct {
+	Name   string `json:"name"`
+	Memory *bool  `json:"memory"`
+}
+
 func (h *snapshotHandler) create(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Name   string `json:"name"`
-		Memory *bool  `json:"memory"`
-	}
+	var body snapshotBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err

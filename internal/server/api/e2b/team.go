@@ -28,8 +28,8 @@ func teamRoutes(s *server.Server) []httpio.Route {
 	h := &teamHandler{users: s.Users, projects: s.Projects, cluster: s.Cluster}
 	return []httpio.Route{
 		{Method: "GET", Path: "/teams", Handle: h.list, Permission: rbac.ViewProject, Summary: "List the caller's projects as teams."},
-		{Method: "GET", Path: "/teams/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a project's sandbox counts and start rates."},
-		{Method: "GET", Path: "/teams/{id}/metrics/max", Handle: h.maxMetric, Permission: rbac.ViewProject, Summary: "Get the peak of a project metric."},
+		{Method: "GET", Path: "/teams/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a project's sandbox counts and start rates.", Params: maximums{"start": latestUsage, "end": latestUsage}.params()},
+		{Method: "GET", Path: "/teams/{id}/metrics/max", Handle: h.maxMetric, Permission: rbac.ViewProject, Summary: "Get the peak of a project metric.", Params: maximums{"start": latestUsage, "end": latestUsage}.params()},
 		{Method: "GET", Path: "/unstable/teams/{id}/limits", Handle: h.limits, Permission: rbac.ViewProject, Summary: "Get a project's limits."},
 		{Method: "GET", Path: "/unstable/teams/{id}/status", Handle: teamStatus, Permission: rbac.ViewProject, Summary: "Get a project's status."},
 	}

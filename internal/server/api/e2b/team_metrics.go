@@ -9,6 +9,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
 
+// latestUsage is in the year 2242, in Unix seconds.
+const latestUsage = 1 << 33
+
 // teamMetric is E2B's TeamMetric.
 type teamMetric struct {
 	ConcurrentSandboxes int64     `json:"concurrentSandboxes"`
@@ -64,12 +67,11 @@ func (h *teamHandler) usage(r *http.Request) (all []teamMetric, since time.Time,
 	if err != nil {
 		return nil, since, err
 	}
-	const latest = 1 << 33 // the year 2242
-	end, err := httpio.Int(values, "end", 0, latest, time.Now().Unix())
+	end, err := httpio.Int(values, "end", 0, latestUsage, time.Now().Unix())
 	if err != nil {
 		return nil, since, err
 	}
-	start, err := httpio.Int(values, "start", 0, latest, max(0, end-24*60*60))
+	start, err := httpio.Int(values, "start", 0, latestUsage, max(0, end-24*60*60))
 	if err != nil {
 		return nil, since, err
 	}

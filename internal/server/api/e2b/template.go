@@ -3,6 +3,7 @@ package e2b
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"time"
@@ -24,28 +25,28 @@ type templateHandler struct {
 func templateRoutes(s *server.Server) []httpio.Route {
 	h := &templateHandler{sandboxes: s.Sandboxes, templates: s.Templates}
 	return []httpio.Route{
-		{Method: "GET", Path: "/v2/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates."},
-		{Method: "GET", Path: "/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates (legacy)."},
-		{Method: "GET", Path: "/templates/{id}", Handle: h.get, Permission: rbac.ViewProject, Summary: "Get a template and its builds."},
-		{Method: "PATCH", Path: "/v2/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template."},
-		{Method: "PATCH", Path: "/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template (legacy)."},
+		{Method: "GET", Path: "/v2/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates.", Params: maximums{"limit": math.MaxInt32}.params()},
+		{Method: "GET", Path: "/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates (legacy).", Params: maximums{"limit": math.MaxInt32}.params()},
+		{Method: "GET", Path: "/templates/{id}", Handle: h.get, Permission: rbac.ViewProject, Summary: "Get a template and its builds.", Params: maximums{"limit": math.MaxInt32}.params()},
+		{Method: "PATCH", Path: "/v2/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template.", Request: httpio.JSONBody[publishBody]()},
+		{Method: "PATCH", Path: "/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template (legacy).", Request: httpio.JSONBody[publishBody]()},
 		{Method: "DELETE", Path: "/templates/{id}", Handle: h.delete, Permission: rbac.UseProject, Summary: "Delete a template."},
 		{Method: "GET", Path: "/templates/{id}/{part}", Handle: h.getAliasOrTags, Permission: rbac.ViewProject, Summary: "Resolve an alias (`/templates/aliases/{alias}`) or list tags (`/templates/{id}/tags`)."},
 		{Method: "GET", Path: "/default-templates", Handle: h.listDefaults, Permission: rbac.ViewProject, Summary: "List the templates that the project `default` shares."},
 		{Method: "GET", Path: "/templates/{id}/tags/count", Handle: h.tagQuery(countTags), Permission: rbac.ViewProject, Summary: "Count a template's tags."},
 		{Method: "GET", Path: "/templates/{id}/tags/exists", Handle: h.tagQuery(tagExists), Permission: rbac.ViewProject, Summary: "Check whether a tag exists."},
-		{Method: "GET", Path: "/templates/{id}/tags/groups", Handle: h.tagQuery(tagGroups), Permission: rbac.ViewProject, Summary: "List tags with their latest assignments."},
-		{Method: "GET", Path: "/templates/{id}/tags/{tag}/assignments", Handle: h.tagQuery(tagAssignments), Permission: rbac.ViewProject, Summary: "List a tag's assignments."},
+		{Method: "GET", Path: "/templates/{id}/tags/groups", Handle: h.tagQuery(tagGroups), Permission: rbac.ViewProject, Summary: "List tags with their latest assignments.", Params: maximums{"tagsLimit": maxTagPage, "assignmentLimit": maxTagPage}.params()},
+		{Method: "GET", Path: "/templates/{id}/tags/{tag}/assignments", Handle: h.tagQuery(tagAssignments), Permission: rbac.ViewProject, Summary: "List a tag's assignments.", Params: maximums{"limit": maxTagPage}.params()},
 		{Method: "POST", Path: "/templates", Handle: buildFromPush, Permission: rbac.ViewProject, Summary: "Not supported; responds with 501."},
-		{Method: "POST", Path: "/templates/tags", Handle: h.assignTags, Permission: rbac.UseProject, Summary: "Add tags to a build."},
-		{Method: "DELETE", Path: "/templates/tags", Handle: h.removeTags, Permission: rbac.UseProject, Summary: "Remove tags from a template."},
-		{Method: "POST", Path: "/v3/templates", Handle: h.requestBuild, Permission: rbac.UseProject, Summary: "Register a build."},
-		{Method: "POST", Path: "/v2/templates", Handle: h.requestBuild, Permission: rbac.UseProject, Summary: "Register a build (legacy)."},
+		{Method: "POST", Path: "/templates/tags", Handle: h.assignTags, Permission: rbac.UseProject, Summary: "Add tags to a build.", Request: httpio.JSONBody[assignTagsBody]()},
+		{Method: "DELETE", Path: "/templates/tags", Handle: h.removeTags, Permission: rbac.UseProject, Summary: "Remove tags from a template.", Request: httpio.JSONBody[removeTagsBody]()},
+		{Method: "POST", Path: "/v3/templates", Handle: h.requestBuild, Permission: rbac.UseProject, Summary: "Register a build.", Request: httpio.JSONBody[newTemplate]()},
+		{Method: "POST", Path: "/v2/templates", Handle: h.requestBuild, Permission: rbac.UseProject, Summary: "Register a build (legacy).", Request: httpio.JSONBody[newTemplate]()},
 		{Method: "GET", Path: "/templates/{id}/files/{hash}", Handle: h.uploadLink, Permission: rbac.UseProject, Summary: "Get a signed upload link for the files of a build step."},
 		{Method: "PUT", Path: "/uploads/{hash}", Handle: h.upload, Permission: rbac.Public, Flags: httpio.UploadLink, Summary: "Upload the files of a build step."},
-		{Method: "POST", Path: "/v2/templates/{id}/builds/{build}", Handle: h.startBuild, Permission: rbac.UseProject, Summary: "Start a registered build."},
-		{Method: "GET", Path: "/templates/{id}/builds/{build}/status", Handle: h.getBuildStatus, Permission: rbac.ViewProject, Summary: "Get a build's status and log."},
-		{Method: "GET", Path: "/templates/{id}/builds/{build}/logs", Handle: h.buildLogs, Permission: rbac.ViewProject, Summary: "Get a build's log."},
+		{Method: "POST", Path: "/v2/templates/{id}/builds/{build}", Handle: h.startBuild, Permission: rbac.UseProject, Summary: "Start a registered build.", Request: httpio.JSONBody[startBuildBody]()},
+		{Method: "GET", Path: "/templates/{id}/builds/{build}/status", Handle: h.getBuildStatus, Permission: rbac.ViewProject, Summary: "Get a build's status and log.", Params: maximums{"limit": maxBuildLogs, "logsOffset": math.MaxInt32}.params()},
+		{Method: "GET", Path: "/templates/{id}/builds/{build}/logs", Handle: h.buildLogs, Permission: rbac.ViewProject, Summary: "Get a build's log.", Params: maximums{"limit": maxLogs, "cursor": httpio.LastSecond * 1000}.params()},
 	}
 }
 

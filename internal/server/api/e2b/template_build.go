@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -25,9 +26,9 @@ type newTemplate struct {
 	Name          string   `json:"name"`
 	Alias         string   `json:"alias"`
 	Tags          []string `json:"tags"`
-	CPUCount      *int64   `json:"cpuCount"`
-	MemoryMB      *int64   `json:"memoryMB"`
-	MinFreeDiskMb *int64   `json:"minFreeDiskMb"`
+	CPUCount      *int64   `json:"cpuCount" maximum:"1000000"`
+	MemoryMB      *int64   `json:"memoryMB" maximum:"1073741824"`
+	MinFreeDiskMb *int64   `json:"minFreeDiskMb" maximum:"1073741824"`
 }
 
 type requestedWire struct {
@@ -75,14 +76,14 @@ func nonNil(in []string) []string {
 func (n *newTemplate) resources() (types.Resources, error) {
 	var r types.Resources
 	if v := n.CPUCount; v != nil {
-		if *v < minTemplateCPU || *v > maxTemplateSize {
-			return r, errdefs.Invalidf("cpuCount %d: must be a whole number of cores, at least %d", *v, minTemplateCPU)
+		if *v < minTemplateCPU || *v > cluster.MaxCPUs {
+			return r, errdefs.Invalidf("cpuCount %d: must be a whole number of cores, at least %d and at most %d", *v, minTemplateCPU, cluster.MaxCPUs)
 		}
 		r.MilliCPU = *v * 1000
 	}
 	if v := n.MemoryMB; v != nil {
 		if *v < minTemplateMemory || *v > maxTemplateSize || *v%2 != 0 {
-			return r, errdefs.Invalidf("memoryMB %d: must be an even number, at least %d", *v, minTemplateMemory)
+			return r, errdefs.Invalidf("memoryMB %d: must be an even number, at least %d and at most %d", *v, minTemplateMemory, maxTemplateSize)
 		}
 		r.MemoryBytes = *v * mib
 	}

@@ -33,11 +33,13 @@ func (h *templateHandler) listTags(w http.ResponseWriter, r *http.Request) error
 	return httpio.JSON(w, http.StatusOK, out)
 }
 
+type assignTagsBody struct {
+	Target string   `json:"target"`
+	Tags   []string `json:"tags"`
+}
+
 func (h *templateHandler) assignTags(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Target string   `json:"target"`
-		Tags   []string `json:"tags"`
-	}
+	var body assignTagsBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
@@ -62,11 +64,13 @@ func (h *templateHandler) assignTags(w http.ResponseWriter, r *http.Request) err
 	}{b.ID, tags})
 }
 
+type removeTagsBody struct {
+	Name string   `json:"name"`
+	Tags []string `json:"tags"`
+}
+
 func (h *templateHandler) removeTags(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Name string   `json:"name"`
-		Tags []string `json:"tags"`
-	}
+	var body removeTagsBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
@@ -80,11 +84,13 @@ func (h *templateHandler) removeTags(w http.ResponseWriter, r *http.Request) err
 	return httpio.Empty(w)
 }
 
+type publishBody struct {
+	Public *bool `json:"public"`
+}
+
 // update publishes or unpublishes a template.
 func (h *templateHandler) update(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Public *bool `json:"public"`
-	}
+	var body publishBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}

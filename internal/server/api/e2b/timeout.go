@@ -28,11 +28,13 @@ func notRunning(err error) error {
 	return err
 }
 
+type timeoutBody struct {
+	Timeout *int64 `json:"timeout" maximum:"2147483647"`
+}
+
 // setTimeout can also shorten the timeout. With 0, it expires immediately.
 func (h *sandboxHandler) setTimeout(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Timeout *int64 `json:"timeout"`
-	}
+	var body timeoutBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err
@@ -53,11 +55,13 @@ func (h *sandboxHandler) setTimeout(w http.ResponseWriter, r *http.Request) erro
 	return httpio.Empty(w)
 }
 
+type refreshBody struct {
+	Duration *int64 `json:"duration" maximum:"2147483647"`
+}
+
 // refresh never shortens the timeout.
 func (h *sandboxHandler) refresh(w http.ResponseWriter, r *http.Request) error {
-	body := struct {
-		Duration *int64 `json:"duration"`
-	}{}
+	var body refreshBody
 	id, err := sandboxID(r)
 	if err != nil {
 		return err

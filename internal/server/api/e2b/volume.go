@@ -21,7 +21,7 @@ func volumeRoutes(s *server.Server) []httpio.Route {
 	h := &volumeHandler{volumes: s.Volumes}
 	return []httpio.Route{
 		{Method: "GET", Path: "/volumes", Handle: h.list, Permission: rbac.ViewProject, Summary: "List volumes."},
-		{Method: "POST", Path: "/volumes", Handle: h.create, Permission: rbac.UseProject, Summary: "Create a volume."},
+		{Method: "POST", Path: "/volumes", Handle: h.create, Permission: rbac.UseProject, Summary: "Create a volume.", Request: httpio.JSONBody[volumeBody]()},
 		{Method: "GET", Path: "/volumes/{id}", Handle: h.get, Permission: rbac.UseProject, Summary: "Get a volume and its token."},
 		{Method: "DELETE", Path: "/volumes/{id}", Handle: h.delete, Permission: rbac.UseProject, Summary: "Delete a volume."},
 		{Method: "GET", Path: "/volumecontent/{id}/dir", Handle: h.content("dir"), Permission: rbac.Public, Flags: httpio.VolumeToken, Summary: "List a directory."},
@@ -72,10 +72,12 @@ func (h *volumeHandler) list(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusOK, out)
 }
 
+type volumeBody struct {
+	Name string `json:"name"`
+}
+
 func (h *volumeHandler) create(w http.ResponseWriter, r *http.Request) error {
-	var body struct {
-		Name string `json:"name"`
-	}
+	var body volumeBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}

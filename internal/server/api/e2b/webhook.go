@@ -1,6 +1,7 @@
 package e2b
 
 import (
+	"math"
 	"net/http"
 	"time"
 
@@ -23,11 +24,11 @@ func webhookRoutes(s *server.Server) []httpio.Route {
 	h := &webhookHandler{projects: s.Projects, webhooks: s.Webhooks}
 	return []httpio.Route{
 		{Method: "GET", Path: "/events/webhooks", Handle: h.list, Permission: rbac.AdminProject, Summary: "List the webhooks in E2B's format."},
-		{Method: "POST", Path: "/events/webhooks", Handle: h.create, Permission: rbac.AdminProject, Summary: "Create a webhook in E2B's format."},
+		{Method: "POST", Path: "/events/webhooks", Handle: h.create, Permission: rbac.AdminProject, Summary: "Create a webhook in E2B's format.", Request: httpio.JSONBody[webhookBody]()},
 		{Method: "GET", Path: "/events/webhooks/{id}", Handle: h.get, Permission: rbac.AdminProject, Summary: "Get a webhook."},
-		{Method: "PATCH", Path: "/events/webhooks/{id}", Handle: h.update, Permission: rbac.AdminProject, Summary: "Update a webhook."},
+		{Method: "PATCH", Path: "/events/webhooks/{id}", Handle: h.update, Permission: rbac.AdminProject, Summary: "Update a webhook.", Request: httpio.JSONBody[webhookBody]()},
 		{Method: "DELETE", Path: "/events/webhooks/{id}", Handle: h.delete, Permission: rbac.AdminProject, Summary: "Delete a webhook."},
-		{Method: "GET", Path: "/events/webhooks/{id}/deliveries", Handle: h.deliveries, Permission: rbac.AdminProject, Summary: "List a webhook's recent attempts, by event."},
+		{Method: "GET", Path: "/events/webhooks/{id}/deliveries", Handle: h.deliveries, Permission: rbac.AdminProject, Summary: "List a webhook's recent attempts, by event.", Params: maximums{"limit": maxEvents, "cursor": math.MaxInt64}.params()},
 		{Method: "GET", Path: "/events/webhooks/{id}/stats", Handle: h.stats, Permission: rbac.AdminProject, Summary: "Get a webhook's hourly totals."},
 	}
 }
@@ -46,14 +47,16 @@ func webhookToWire(h webhook.Hook) webhookWire {
 	return webhookWire{ID: h.ID, TeamID: h.Project.String(), Name: h.Name, URL: h.URL, Enabled: !h.Off, Events: webhook.LifecycleNames(h.Events), CreatedAt: stamp(h.CreatedAt)}
 }
 
+type webhookBody struct {
+	Name    *string  `json:"name"`
+	URL     *string  `json:"url"`
+	Enabled *bool    `json:"enabled"`
+	Events  []string `json:"events"`
+	Secret  *string  `json:"signatureSecret"`
+}
+
 func readWebhook(w http.ResponseWriter, r *http.Request) (webhook.Change, error) {
-	var body struct {
-		Name    *string  `json:"name"`
-		URL     *string  `json:"url"`
-		Enabled *bool    `json:"enabled"`
-		Events  []string `json:"events"`
-		Secret  *string  `json:"signatureSecret"`
-	}
+	var body webhookBody
 	if err := httpio.Read(w, r, &body); err != nil {
 		return webhook.Change{}, err
 	}

@@ -89,7 +89,7 @@ type deliveryQuery struct {
 }
 
 func readDeliveryQuery(r *http.Request) (deliveryQuery, error) {
-	const defaultEvents, maxEvents = 25, 100
+	const defaultEvents = 25
 	values, err := httpio.Query(r)
 	start, startErr := httpio.Time(values, "start")
 	end, endErr := httpio.Time(values, "end")

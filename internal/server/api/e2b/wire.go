@@ -19,7 +19,7 @@ const contractVersion = "0.6.13"
 // command in the sandbox.
 type newSandbox struct {
 	TemplateID          string            `json:"templateID"`
-	Timeout             *int64            `json:"timeout"`
+	Timeout             *int64            `json:"timeout" maximum:"2147483647"`
 	Metadata            map[string]string `json:"metadata"`
 	EnvVars             map[string]string `json:"envVars"`
 	AllowInternetAccess *bool             `json:"allow_internet_access"`
@@ -41,7 +41,7 @@ type network struct {
 	outbound
 	AllowPublicTraffic *bool   `json:"allowPublicTraffic"`
 	MaskRequestHost    string  `json:"maskRequestHost"`
-	HTTPSPorts         []int64 `json:"httpsPorts"`
+	HTTPSPorts         []int64 `json:"httpsPorts" maximum:"65535"`
 }
 
 // sandboxWire is the response to create and connect.

@@ -177,20 +177,20 @@ func Bool(q url.Values, name string) (bool, error) {
 	}
 }
 
-// lastSecond is the end of the year 9999, the latest time that RFC 3339 can represent.
-const lastSecond = 253_402_300_799
+// LastSecond is the end of the year 9999, the latest time that RFC 3339 can represent.
+const LastSecond = 253_402_300_799
 
 // UnixTime returns a query parameter that counts units since the Unix epoch, or the zero time if it is absent.
 func UnixTime(q url.Values, name string, unit time.Duration) (time.Time, error) {
 	perSecond := int64(time.Second / unit)
-	n, err := Int(q, name, 0, lastSecond*perSecond, -1)
+	n, err := Int(q, name, 0, LastSecond*perSecond, -1)
 	if err != nil || n < 0 {
 		return time.Time{}, err
 	}
 	return time.Unix(n/perSecond, n%perSecond*int64(unit)).UTC(), nil
 }
 
-// Time returns an RFC 3339 query parameter, or the zero time if it is absent.
+// Time returns an RFC 3339 query parameter, or the zero time if it is absent. It clamps other times to the range of UnixNano.
 func Time(q url.Values, name string) (time.Time, error) {
 	text := q.Get(name)
 	if text == "" {
@@ -199,6 +199,10 @@ func Time(q url.Values, name string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
 		return time.Time{}, errdefs.Invalidf("%s %.40q: must be a time such as 2025-01-31T12:00:00Z", name, text)
+	}
+	if !t.IsZero() {
+		epoch := time.Unix(0, 0)
+		t = epoch.Add(t.Sub(epoch)) // Sub saturates
 	}
 	return t.UTC(), nil
 }

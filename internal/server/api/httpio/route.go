@@ -24,7 +24,8 @@ type Route struct {
 	AlsoRequires rbac.Action
 	Flags        Flags
 
-	// The remaining fields are documentation and do not affect requests. Routes outside /v1 set only Group and Summary.
+	// The remaining fields are documentation and do not affect requests. Routes outside /v1 set only Group, Summary, Request and
+	// their numeric Params. A numeric field of such a Request states its limit in the struct tag "maximum".
 
 	Group           string // the section of the reference, and the OpenAPI tag
 	ID              string // the OpenAPI operation ID
@@ -89,6 +90,8 @@ type Param struct {
 	Required              bool
 	Enum                  []string
 	Range                 *Range
+	// Max is the limit of an integer parameter without a Range.
+	Max int64
 }
 
 // Range is the limits and the default of an integer parameter.
@@ -124,6 +127,12 @@ func (p Param) OneOf(values ...string) Param {
 // Between returns p restricted to a range, with a default.
 func (p Param) Between(minimum, maximum, byDefault int64) Param {
 	p.Range = &Range{Min: minimum, Max: maximum, Default: byDefault}
+	return p
+}
+
+// AtMost returns p with a maximum.
+func (p Param) AtMost(maximum int64) Param {
+	p.Max = maximum
 	return p
 }
 

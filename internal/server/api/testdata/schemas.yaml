@@ -129,6 +129,10 @@ ChangePassword:
 
 CheckWorkshopCapacity:
   _: The source, size and seats of a planned workshop, as in CreateWorkshop.
+  cpus: {maximum: 255}
+  memory_bytes: {maximum: 4398046511104}
+  disk_bytes: {maximum: 70368744177664}
+  places: {maximum: 1000}
 
 ClusterMember:
   _: A host that has joined.
@@ -172,6 +176,7 @@ CreateKey:
   role: {enum: [viewer, sandboxes, admin, none]}
   user: "The user who will own it. Default: the calling user or, if the caller is not a user, the project."
   ttl_seconds:
+    maximum: 2147483647
     description: Lifetime; 0 for no expiry.
     minimum: 0
   may: Grants in addition to the role, such as create:sandboxes. Without a role, the key has only these.
@@ -192,6 +197,7 @@ CreateSandbox:
     description: Template name or ID.
     default: base
   timeout_seconds:
+    maximum: 2147483647
     description: "-1 for no timeout."
     default: 300
   resources: Nonzero values override the template's.
@@ -260,9 +266,15 @@ CreateUser:
 CreateVM:
   _: A request to create a VM.
   name: "A host name: 1 to 63 characters from a-z, 0-9 and '-'."
-  cpus: "Default: 2."
-  memory_bytes: "Default: 2 GiB."
-  disk_bytes: "Default: 10 GiB, or more if the image needs it."
+  cpus:
+    description: "Default: 2."
+    maximum: 255
+  memory_bytes:
+    description: "Default: 2 GiB."
+    maximum: 4398046511104
+  disk_bytes:
+    description: "Default: 10 GiB, or more if the image needs it."
+    maximum: 70368744177664
   node: "Node name or ID. Default: the scheduler's choice."
   "off": Do not start it.
   closed_ports: Require the traffic token for requests through a proxy. Otherwise anyone who knows its ID can reach its ports, as with sandboxes.
@@ -283,7 +295,9 @@ CreateVM:
 CreateVMCredential:
   _: A request to create a VM credential.
   name: "Name of its holder: 1 to 63 characters without a slash."
-  ttl_seconds: "Lifetime. Default: one day."
+  ttl_seconds:
+    description: "Lifetime. Default: one day."
+    maximum: 31622400
 
 CreateVMSnapshot:
   _: A request to create a VM snapshot.
@@ -299,7 +313,9 @@ CreateVolume:
   _: A request to create a volume.
   name: 1 to 128 letters, digits, '-' and '_'.
   class: Storage class. If omitted, the default class is used.
-  size_bytes: Size limit, which is allocated on the disk immediately; 0 for none.
+  size_bytes:
+    description: Size limit, which is allocated on the disk immediately; 0 for none.
+    maximum: 1125899906842624
   from: A volume whose files to copy.
   snapshot: Make it read-only.
   host_path: An existing directory of the hosts to use as the volume. It must be within a node's setting host-paths.
@@ -317,14 +333,22 @@ CreateWorkshop:
   name: 1 to 40 characters from a-z, 0-9 and '-'.
   template: "The template for sandboxes. Default: base."
   image: The image for VMs.
-  cpus: For VMs only, like memory_bytes and disk_bytes. The defaults are those of CreateVM.
-  places: "Number of seats, 1 to 1000. Default: the number of entries in people."
-  grace_seconds: "Time from the deadline until the sandboxes or VMs are deleted. Default: one day."
+  cpus:
+    description: For VMs only, like memory_bytes and disk_bytes. The defaults are those of CreateVM.
+    maximum: 255
+  places:
+    description: "Number of seats, 1 to 1000. Default: the number of entries in people."
+    maximum: 1000
+  grace_seconds:
+    description: "Time from the deadline until the sandboxes or VMs are deleted. Default: one day."
+    maximum: 7776000
   instructions: Markdown, at most 64 KiB.
   people: Restricts the workshop to these participants. If empty, anyone with the link can join.
   egress: The outbound rules of each sandbox or VM.
   title: Free text that participants see instead of the name.
   user_data: cloud-init user data for each VM.
+  memory_bytes: {maximum: 4398046511104}
+  disk_bytes: {maximum: 70368744177664}
 
 CreatedKey:
   _: A new API key. The secret is only returned once.
@@ -399,8 +423,12 @@ DrainFailure:
 
 DrainNode:
   _: Options for draining a node.
-  timeout_seconds: Time limit of the drain; 0 for none.
-  max_parallel: "Number of sandboxes to move concurrently. Default: 4."
+  timeout_seconds:
+    description: Time limit of the drain; 0 for none.
+    maximum: 2592000
+  max_parallel:
+    description: "Number of sandboxes to move concurrently. Default: 4."
+    maximum: 32
   force: Kill sandboxes that cannot be moved.
   all: Also move the VMs, and the local volumes that sandboxes mount.
 
@@ -471,7 +499,9 @@ Error:
 
 EvacuateNode:
   _: Options for evacuating a node.
-  deadline_seconds: "Time limit, at most 3600. Default: 90."
+  deadline_seconds:
+    description: "Time limit. Default: 90."
+    maximum: 3600
 
 Evacuation:
   _: The result of an evacuation. It is complete if nothing remains.
@@ -505,6 +535,7 @@ ForkSandbox:
     default: memory
   count: {minimum: 1, maximum: 100, default: 1}
   timeout_seconds:
+    maximum: 2147483647
     description: "-1 for no timeout."
     default: 300
 
@@ -756,7 +787,9 @@ RecordBackup:
 
 RecoverSandbox:
   _: Options for recovering a sandbox.
-  timeout_seconds: "Timeout from now; -1 for none. Default: its original timeout."
+  timeout_seconds:
+    description: "Timeout from now; -1 for none. Default: its original timeout."
+    maximum: 2147483647
   host_is_off: States that the host of a sandbox with the cause node_removed is powered off. It needs the permission to remove nodes.
 
 RecoverVM:
@@ -784,7 +817,11 @@ RenewCertificates:
 
 Resources:
   _: An amount of CPU, memory and disk.
-  milli_cpu: Thousandths of a CPU.
+  milli_cpu:
+    description: Thousandths of a CPU.
+    x-request-maximum: 1000000000
+  memory_bytes: {x-request-maximum: 1125899906842624}
+  disk_bytes: {x-request-maximum: 1125899906842624}
 
 Restore:
   _: How a restored server differs from its nodes.
@@ -800,7 +837,9 @@ RestoreDifference:
 
 ResumeSandbox:
   _: Options for resuming a sandbox.
-  timeout_seconds: "-1 for no timeout. Default: the timeout that it was created with, but at least 300; for an idle timeout, the last one that was set."
+  timeout_seconds:
+    description: "-1 for no timeout. Default: the timeout that it was created with, but at least 300; for an idle timeout, the last one that was set."
+    maximum: 2147483647
   cold: Boot from the files and discard the saved memory. The status is 501 for a VM sandbox that was paused with its memory.
   allow_damaged: Resume from a checkpoint that is known to be damaged. The sandbox may then have corrupt files or memory.
 
@@ -887,18 +926,38 @@ Scheduler:
 
 SchedulerFactors:
   _: Overcommit factors for each resource.
+  cpu: {maximum: 1000}
+  memory: {maximum: 1000}
+  disk: {maximum: 1000}
 
 SchedulerPolicy:
   _: How the scheduler chooses nodes. Omitted fields get their defaults.
   strategy: {enum: [spread, binpack, round_robin, sticky]}
-  sample: Number of eligible nodes to compare.
-  priority_select_num: Number of top-scoring nodes from which the first choice is drawn.
+  sample:
+    description: Number of eligible nodes to compare.
+    maximum: 256
+  priority_select_num:
+    description: Number of top-scoring nodes from which the first choice is drawn.
+    maximum: 256
   least_select_name: {enum: [random, weighted]}
-  max_creating: Maximum number of creates in flight on one node.
-  max_failures: Number of recent failures at which a node is tried last.
+  max_creating:
+    description: Maximum number of creates in flight on one node.
+    maximum: 1000000
+  max_failures:
+    description: Number of recent failures at which a node is tried last.
+    maximum: 1000000
+  failure_half_life_seconds: {maximum: 3600}
 
 SchedulerWeights:
   _: The weight of each component of a node's score.
+  affinity: {maximum: 1000}
+  creating: {maximum: 1000}
+  image: {maximum: 1000}
+  load: {maximum: 1000}
+  sandboxes: {maximum: 1000}
+  used_cpu: {maximum: 1000}
+  used_memory: {maximum: 1000}
+  warm: {maximum: 1000}
 
 SecondFactor:
   _: The URI to load into an authenticator app.
@@ -931,10 +990,10 @@ SetPassword:
 
 SetQuota:
   _: Changes to a quota. Omitted fields are unchanged, and 0 removes a limit.
-  sandboxes: {minimum: 0}
-  milli_cpu: {minimum: 0}
-  memory_bytes: {minimum: 0}
-  disk_bytes: {minimum: 0}
+  sandboxes: {minimum: 0, maximum: 9223372036854775807}
+  milli_cpu: {minimum: 0, maximum: 9223372036854775807}
+  memory_bytes: {minimum: 0, maximum: 9223372036854775807}
+  disk_bytes: {minimum: 0, maximum: 9223372036854775807}
   creates_per_minute: {minimum: 0, maximum: 100000}
 
 SetRole:
@@ -950,7 +1009,9 @@ SetTags:
 
 SetTimeout:
   _: A new timeout for a sandbox.
-  timeout_seconds: Seconds from now; 0 expires it immediately, and -1 removes the timeout.
+  timeout_seconds:
+    description: Seconds from now; 0 expires it immediately, and -1 removes the timeout.
+    maximum: 2147483647
   extend_only: Never shorten the timeout.
 
 SetVMPassword:
@@ -1120,13 +1181,21 @@ UpdateUser:
 UpdateVM:
   _: Changes to a VM. Omitted fields are unchanged.
   closed_ports: As in CreateVM.
-  cpus: Only while the VM is stopped.
-  memory_bytes: Only while the VM is stopped.
-  disk_bytes: Only while the VM is stopped. The disk cannot shrink.
+  cpus:
+    description: Only while the VM is stopped.
+    maximum: 255
+  memory_bytes:
+    description: Only while the VM is stopped.
+    maximum: 4398046511104
+  disk_bytes:
+    description: Only while the VM is stopped. The disk cannot shrink.
+    maximum: 70368744177664
 
 UpdateVolume:
   _: Changes to a volume.
-  size_bytes: Must be larger than the current size.
+  size_bytes:
+    description: Must be larger than the current size.
+    maximum: 1125899906842624
 
 UpdateWebhook:
   _: Changes to a webhook. Omitted fields are unchanged.
@@ -1135,6 +1204,7 @@ UpdateWebhook:
 UpdateWorkshop:
   _: Changes to a workshop. Omitted fields are unchanged.
   instructions: Markdown. Participants see the change immediately.
+  places: {maximum: 1000}
 
 Upload:
   _: The upload progress of a file.
@@ -1200,7 +1270,9 @@ VM:
 
 VMAction:
   _: Options for a VM action.
-  grace_seconds: "Time for the guest to shut down before it is powered off; 0 powers it off immediately. Default: 60."
+  grace_seconds:
+    description: "Time for the guest to shut down before it is powered off; 0 powers it off immediately. Default: 60."
+    maximum: 3600
 
 VMCredential:
   _: Grants access to the console and SSH of one VM, and nothing else.

@@ -36,7 +36,7 @@ func auditRoutes(a Audit) []httpio.Route {
 				httpio.QueryParam[string]("resource", "Resource type, such as sandboxes or keys."),
 				httpio.QueryParam[string]("operation", "Route, such as POST /v2/sandboxes."),
 				httpio.QueryParam[string]("outcome", "Outcome of the request.").OneOf("done", "refused", "failed"),
-				httpio.QueryParam[int]("after", "Return the first records after this line instead of the newest records."),
+				httpio.QueryParam[int]("after", "Return the first records after this line instead of the newest records.").AtMost(math.MaxInt64 / 2),
 				httpio.QueryParam[int]("limit", "Maximum number of results.").Between(1, audit.MaxEntries, 100),
 			},
 			Responses: httpio.OK[[]client.AuditRecord](), Errors: []int{400, 501},

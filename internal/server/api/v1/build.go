@@ -28,8 +28,8 @@ func buildRoutes(s *server.Server) []httpio.Route {
 			ID: "getBuild", Summary: "Get a build and its log.",
 			Params: []httpio.Param{
 				buildParam,
-				httpio.QueryParam[int]("offset", "Number of log entries to skip."),
-				httpio.QueryParam[int]("wait", "Seconds to wait for new entries, 0 to 60."),
+				httpio.QueryParam[int]("offset", "Number of log entries to skip.").AtMost(math.MaxInt32),
+				httpio.QueryParam[int]("wait", "Seconds to wait for new entries.").AtMost(maxWait),
 			},
 			Responses: httpio.OK[client.Build](), Errors: []int{400, 404, 503},
 		},
@@ -51,7 +51,7 @@ func buildRoutes(s *server.Server) []httpio.Route {
 			Description: "A complete file is never replaced. The status is 507 if the server's disk is full.",
 			Params: []httpio.Param{
 				hashParam,
-				httpio.QueryParam[int64]("offset", "Offset of the part: the number of bytes uploaded so far, or 0 to start over."),
+				httpio.QueryParam[int64]("offset", "Offset of the part: the number of bytes uploaded so far, or 0 to start over.").AtMost(math.MaxInt64 / 2),
 				httpio.QueryParam[bool]("complete", "Marks the last part."),
 			},
 			Request: httpio.RawBody(), Responses: httpio.OK[client.Upload](), Errors: []int{400, 409, 507},

@@ -36,7 +36,7 @@ func eventRoutes(s *server.Server) []httpio.Route {
 				httpio.QueryParam[string]("sandbox", "Sandbox ID."),
 				httpio.QueryParam[string]("type", "Event type, such as failed."),
 				httpio.QueryParam[time.Time]("since", "Start of the time range."),
-				httpio.QueryParam[int]("after", "Only events with a greater ID."),
+				httpio.QueryParam[int]("after", "Only events with a greater ID.").AtMost(math.MaxInt64),
 				httpio.QueryParam[int]("limit", "Maximum number of results.").Between(1, cluster.MaxEvents, 100),
 			},
 			Responses: httpio.OK[[]client.Event](), Errors: []int{400},

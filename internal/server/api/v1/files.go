@@ -3,6 +3,7 @@ package v1
 import (
 	"context"
 	"io"
+	"math"
 	"mime"
 	"net/http"
 	"path"
@@ -36,10 +37,10 @@ func guestRoutes(s *server.Server) []httpio.Route {
 				"The shell keeps running if the connection is lost, and exits when the client closes it with code 1000.",
 			Params: []httpio.Param{
 				sandboxParam,
-				httpio.QueryParam[int]("columns", "Terminal width. Default: 80."),
-				httpio.QueryParam[int]("rows", "Terminal height. Default: 24."),
-				httpio.QueryParam[int]("process", "Reattach to the terminal that reported this process ID."),
-				httpio.QueryParam[int]("offset", "With process: continue after this many bytes of output. A larger offset in the first message means that output was dropped."),
+				httpio.QueryParam[int]("columns", "Terminal width. Default: 80.").AtMost(math.MaxUint16),
+				httpio.QueryParam[int]("rows", "Terminal height. Default: 24.").AtMost(math.MaxUint16 - 1),
+				httpio.QueryParam[int]("process", "Reattach to the terminal that reported this process ID.").AtMost(math.MaxInt32),
+				httpio.QueryParam[int]("offset", "With process: continue after this many bytes of output. A larger offset in the first message means that output was dropped.").AtMost(maxTerminalOffset),
 				httpio.QueryParam[string]("replay", "If set to any value, a workshop participant first receives the terminal's earlier output."),
 				guestUserParam,
 			},

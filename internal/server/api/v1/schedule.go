@@ -1,6 +1,7 @@
 package v1
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -92,7 +93,7 @@ func policyFromWire(w client.SchedulerPolicy) (nodes.SchedulerPolicy, error) {
 	}
 	p.Strategy, p.LeastSelectName = nodes.Strategy(w.Strategy), nodes.Selection(w.LeastSelectName)
 	p.Overcommit, p.Weights = nodes.Overcommit(w.Overcommit), nodes.Weights(w.Weights)
-	return p, err
+	return p, cmp.Or(err, cluster.CheckMaximums(p.Reserved))
 }
 
 func (h *schedulerHandler) explain(w http.ResponseWriter, r *http.Request) error {

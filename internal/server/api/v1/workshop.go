@@ -3,6 +3,7 @@ package v1
 import (
 	"cmp"
 	"context"
+	"math"
 	"net/http"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/workshop"
 )
 
@@ -103,7 +105,7 @@ func workshopRoutes(s *server.Server) []httpio.Route {
 			ID: "getWorkshopScreens", Summary: "Get the terminal contents of all participants.",
 			Params: []httpio.Param{
 				workshopParam,
-				httpio.QueryParam[int]("since", "The field next of an earlier response. Only terminals that changed since then are returned."),
+				httpio.QueryParam[int]("since", "The field next of an earlier response. Only terminals that changed since then are returned.").AtMost(math.MaxInt64),
 			},
 			Responses: httpio.OK[client.WorkshopScreens](), Errors: []int{400, 404},
 		},
@@ -216,8 +218,12 @@ func (h *workshopHandler) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	want, err := vms.RequestedSize(body.CPUs, body.MemoryBytes, body.DiskBytes)
+	if err != nil {
+		return err
+	}
 	made, err := h.workshops.Create(r.Context(), &workshop.Request{
-		Name: body.Name, Template: body.Template, Image: body.Image, Size: types.Resources{MilliCPU: int64(body.CPUs) * 1000, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes}, Places: body.Places, Deadline: body.Deadline, Grace: grace, Instructions: body.Instructions,
+		Name: body.Name, Template: body.Template, Image: body.Image, Size: want, Places: body.Places, Deadline: body.Deadline, Grace: grace, Instructions: body.Instructions,
 		People: each(body.People, func(p client.RosterEntry) workshop.Person { return workshop.Person(p) }), By: httpio.CallerOf(r).Key(), Egress: rules,
 		Title: body.Title, UserData: body.UserData,
 	})
@@ -240,9 +246,13 @@ func (h *workshopHandler) capacity(w http.ResponseWriter, r *http.Request) error
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
+	want, err := vms.RequestedSize(body.CPUs, body.MemoryBytes, body.DiskBytes)
+	if err != nil {
+		return err
+	}
 	fits, size, err := h.workshops.Fits(r.Context(), &workshop.Request{
 		Template: body.Template, Image: body.Image, Places: body.Places,
-		Size: types.Resources{MilliCPU: int64(body.CPUs) * 1000, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes},
+		Size: want,
 	})
 	if err != nil {
 		return err
