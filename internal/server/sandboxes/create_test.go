@@ -73,9 +73,12 @@ func TestCreateRejectsInvalidRequests(t *testing.T) {
 		{"unknown template", sandboxes.CreateRequest{Timeout: time.Second, Template: "nope"}, errdefs.ErrNotFound, `template "nope" does not exist`},
 		{"unknown tag", sandboxes.CreateRequest{Timeout: time.Second, Template: "base:v9"}, errdefs.ErrNotFound, `"base:v9" does not exist`},
 		{"tiny", sandboxes.CreateRequest{Timeout: time.Second, Resources: types.Resources{MemoryBytes: 5}}, errdefs.ErrInvalid, "5 bytes of memory: must be at least"},
-		{"huge", sandboxes.CreateRequest{Timeout: time.Second, Resources: types.Resources{MilliCPU: 1 << 50}}, errdefs.ErrInvalid, "no node is large enough"},
+		{"huge", sandboxes.CreateRequest{Timeout: time.Second, Resources: types.Resources{MilliCPU: 1 << 50}}, errdefs.ErrInvalid, "must be at most 1000000"},
+		{"large", sandboxes.CreateRequest{Timeout: time.Second, Resources: types.Resources{MilliCPU: 64_000}}, errdefs.ErrInvalid, "no node is large enough"},
 	}
 	c := servertest.NewCluster(t, nil)
+	c.Node.Capacity.MilliCPU = 8000
+	c.Join(t, c.Node)
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := c.Sandboxes.Create(t.Context(), tt.req)

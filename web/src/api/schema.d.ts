@@ -2430,6 +2430,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/vms/{id}/rotate-token": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Invalidate all traffic tokens of a VM, and the access tokens of its guest agent.
+         * @description Connections that used them close within 5 seconds.
+         */
+        post: operations["rotateVMToken"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/vms/{id}/screen": {
         parameters: {
             query?: never;
@@ -4093,7 +4113,7 @@ export interface components {
         EvacuateNode: {
             /**
              * Format: int64
-             * @description Time limit, at most 3600. Default: 90.
+             * @description Time limit. Default: 90.
              */
             deadline_seconds?: number;
         };
@@ -6149,7 +6169,7 @@ export interface operations {
             query?: {
                 /** @description Number of log entries to skip. */
                 offset?: number;
-                /** @description Seconds to wait for new entries, 0 to 60. */
+                /** @description Seconds to wait for new entries. */
                 wait?: number;
             };
             header?: {
@@ -11190,6 +11210,37 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    rotateVMToken: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description VM name or ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["VM"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            501: components["responses"]["NotImplemented"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };
