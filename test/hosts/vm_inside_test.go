@@ -125,8 +125,10 @@ func TestVMInside(t *testing.T) {
 	expect("8080", v.TrafficToken, http.StatusOK, "from inside")
 
 	leaked := v.TrafficToken
-	run("vm", "exec", "web", `mkdir /tmp/cgi-bin; printf '#!/bin/sh\necho Content-Type: text/plain; echo; while echo more; do sleep 1; done' >/tmp/cgi-bin/open; chmod +x /tmp/cgi-bin/open`)
-	stream := open("8080/cgi-bin/open", leaked)
+	run("vm", "exec", "web", `cd /tmp; mkfifo request
+		({ read line; printf 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n'; while read line; do :; done; } <request | nc -l -p 8082 >request) >/dev/null 2>&1 &
+		until netstat -ltn | grep -q :8082; do sleep 1; done`) // a response that never ends
+	stream := open("8082", leaked)
 	run("vm", "rotate-token", "web")
 	if body, err := io.ReadAll(stream.Body); err == nil || os.IsTimeout(err) || stream.StatusCode != http.StatusOK {
 		t.Errorf("an open request after the rotation: status %d, %.40q, %v", stream.StatusCode, body, err)
