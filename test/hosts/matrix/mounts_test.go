@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -91,6 +92,8 @@ func withRemovedMount() feature {
 			_, err := s.api.UnmountVolume(t.Context(), s.ID, "/removed")
 			must(t, err)
 			must(t, s.api.DeleteVolume(t.Context(), name))
+			// A create from a snapshot repeats the request.
+			s.request.VolumeMounts = slices.DeleteFunc(s.request.VolumeMounts, func(m volumeMount) bool { return m == volumeMount{name, "/removed"} })
 		},
 		check: func(t *testing.T, _, result *subject, e effect) {
 			t.Helper()
