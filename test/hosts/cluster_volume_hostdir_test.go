@@ -185,6 +185,7 @@ func TestHostDirectoriesWithLastRelease(t *testing.T) {
 	c.fails(t, "cannot offer host directories", "volume", "create", "host", "--host-path", c.root)
 	c.fails(t, "cannot mount a subpath", "sandbox", "create", "--volume", "data/sub:/data")
 	c.fails(t, "upgrade it", "sandbox", "mount", box.ID, "data:/data")
+	c.fails(t, "upgrade it", "sandbox", "unmount", box.ID, "/data")
 }
 
 // offer creates a volume from a new directory that is private to a user of the host. Its file sub/file contains the name.
