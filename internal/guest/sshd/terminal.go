@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -31,7 +32,7 @@ func (s *session) openTerminal(r terminalRequest) error {
 	if err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, slave.Close, master.Close) // which sends SIGHUP to the shell
+	s.cleanups = append(s.cleanups, slave.Close, master.Close)
 	t := &terminal{master, slave}
 	if err := errors.Join(t.resize(r.Columns, r.Rows), setModes(int(slave.Fd()), r.Modes)); err != nil {
 		return err
@@ -52,11 +53,18 @@ func (s *session) startOnTerminal(cmd *exec.Cmd) (wait func() int, err error) {
 		return nil, err
 	}
 	s.stdout = t.master
+	pid, reaped := cmd.Process.Pid, make(chan struct{})
+	s.cleanups = slices.Insert(s.cleanups, 0, func() error {
+		pty.HangUp(t.master, pid, reaped)
+		return nil
+	})
 	return func() int {
 		go func() { _, _ = io.Copy(t.master, s.channel) }()
 		exited := make(chan int, 1)
 		go func() {
-			exited <- awaitExit(cmd)
+			code := awaitExit(cmd)
+			close(reaped)
+			exited <- code
 			_ = t.master.SetReadDeadline(time.Now())
 		}()
 		_, _ = io.Copy(s.channel, t.master)
