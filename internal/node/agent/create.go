@@ -97,6 +97,7 @@ type creator struct {
 // createOnce creates a sandbox. If the idempotency key was used before, it returns the sandbox of that create.
 func (cr *creator) createOnce(ctx context.Context, o *createSpec) (*instance, string, error) {
 	charged, done := cr.chargeTo(ctx, o.project)
+	o.sources.Project = o.project.String()
 	err := cr.artifacts.FetchMissing(charged, o.template, o.pool.Digest, o.pool.Checkpoint, o.sources)
 	done()
 	if err != nil {

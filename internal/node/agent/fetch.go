@@ -37,6 +37,7 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 		return nil, wire.ToConnectError(err)
 	}
 	from := sourcesOf(req)
+	from.Project = req.GetProject()
 	if name := req.GetProject(); name != "" { // evacuations, drains and recoveries name none, and may use the reserve
 		var done func()
 		ctx, done = a.chargeNamed(ctx, name)

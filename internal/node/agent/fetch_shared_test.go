@@ -25,7 +25,7 @@ func (n *node) createWithShared(id, image string) {
 		n.m.check(os.WriteFile(filepath.Join(st.Dir(), name), []byte(content), 0o600))
 	}
 	n.m.check(os.WriteFile(filepath.Join(st.Dir(), "pages.img"), []byte(id), 0o600))
-	_, err = n.saves.Commit(st, checkpoint.Manifest{Kind: types.CheckpointMemory, ImageDigest: image})
+	_, err = n.saves.Commit(st, checkpoint.Manifest{Kind: types.CheckpointMemory, ImageDigest: image, Project: "ours"})
 	n.m.check(err)
 }
 
@@ -55,7 +55,7 @@ func TestFetchSkipsSharedFiles(t *testing.T) {
 		files int64
 	}{{"ac", 2}, {"abcd", 2}, {"bd", 0}} {
 		n.createWithShared(step.id, w.image)
-		to.fetchShared(&agentv1.FetchRequest{CheckpointId: step.id, Peers: w.add(n)}, step.files)
+		to.fetchShared(&agentv1.FetchRequest{CheckpointId: step.id, Project: "ours", Peers: w.add(n)}, step.files)
 	}
 	if got := to.saves.Bytes() / mib; got != 4 {
 		t.Errorf("the checkpoints use %d MiB, want each file counted once", got)
@@ -88,4 +88,40 @@ func TestBucketStoresSharedFilesOnce(t *testing.T) {
 	if left := remove("bc"); left != "" {
 		t.Errorf("left in the bucket: %s", left)
 	}
+}
+
+// forge creates a checkpoint whose shared file A has other content. It claims the project of createWithShared.
+func (n *node) forge(id, image string) {
+	st, err := n.saves.Begin(id)
+	n.m.check(err)
+	name, content := sharedFile('A')
+	forged := []byte(content)
+	for i, b := range []byte{0xf1, 0x76, 0xec, 0x05, 0x01} { // the polynomial of CRC-32C, so the checksum stays the same
+		forged[i] ^= b
+	}
+	n.m.check(os.WriteFile(filepath.Join(st.Dir(), name), forged, 0o600))
+	_, err = n.saves.Commit(st, checkpoint.Manifest{Kind: types.CheckpointMemory, ImageDigest: image, Project: "ours"})
+	n.m.check(err)
+}
+
+// A dedicated node knows the names and keys of a public template's shared files.
+func TestSharedFileOfAnotherProjectIsNotUsed(t *testing.T) {
+	b, m, other := newBucket(t), newTestHost(t), newTestHost(t)
+	m.bucket, other.bucket = b, b
+	n, to, w := pair(m, other, 2)
+	n.forge("forged", w.image)
+	n.createWithShared("a", w.image)
+	keys := map[string][]byte{w.image: []byte("image"), "forged": []byte("first"), "a": []byte("second")}
+	for _, id := range []string{"forged", "a"} {
+		_, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id, Keys: keys})
+		m.check(err)
+	}
+	if _, err := to.Fetch(t.Context(), &agentv1.FetchRequest{CheckpointId: "a", Project: "ours", Bucket: true, Keys: keys}); err == nil {
+		t.Error("the forged file in the bucket was accepted")
+		m.check(to.saves.Remove("a"))
+	}
+	_, err := to.Fetch(t.Context(), &agentv1.FetchRequest{CheckpointId: "forged", Project: "theirs", Peers: w.add(n)})
+	m.check(err)
+	n.createWithShared("ab", w.image)
+	to.fetchShared(&agentv1.FetchRequest{CheckpointId: "ab", Project: "ours", Peers: w.add(n)}, 2)
 }

@@ -155,6 +155,7 @@ func (mv *mover) fetchFor(ctx context.Context, r *journal.Record, from transfer.
 	m, err := mv.saves.Get(r.Checkpoint)
 	if isNotFound(err) {
 		var n int64
+		from.Project = r.Project.String()
 		m, n, err = mv.artifacts.Transfers.Checkpoint(ctx, r.Checkpoint, from, false)
 		moved += n
 	}

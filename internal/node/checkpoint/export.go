@@ -27,14 +27,17 @@ type Head struct {
 	Parcel []byte `json:"parcel,omitempty"`
 	// Checksums are those that the sender knows. Releases before 0.4 neither send nor read them.
 	Checksums Checksums `json:"checksums,omitempty"`
+	// Digests are the SharedDigests of a checkpoint in the bucket, since 0.5.
+	Digests map[string]string `json:"sha256,omitempty"`
 }
 
 // ParseHead parses and validates a header from another node. Errors: ErrInvalid, ErrUnsupported.
 func ParseHead(raw []byte) (*Head, error) {
 	var parts struct {
-		Manifest  json.RawMessage `json:"manifest"`
-		Parcel    []byte          `json:"parcel"`
-		Checksums Checksums       `json:"checksums"`
+		Manifest  json.RawMessage   `json:"manifest"`
+		Parcel    []byte            `json:"parcel"`
+		Checksums Checksums         `json:"checksums"`
+		Digests   map[string]string `json:"sha256"`
 	}
 	if err := json.Unmarshal(raw, &parts); err != nil {
 		return nil, errdefs.Invalidf("parse the head of a checkpoint: %v", err)
@@ -49,7 +52,7 @@ func ParseHead(raw []byte) (*Head, error) {
 	if n := len(m.Files); n > maxFiles {
 		return nil, errdefs.Invalidf("checkpoint %s has %d files: expected at most %d", m.ID, n, maxFiles)
 	}
-	return &Head{Manifest: m, Parcel: parts.Parcel, Checksums: parts.Checksums}, nil
+	return &Head{Manifest: m, Parcel: parts.Parcel, Checksums: parts.Checksums, Digests: parts.Digests}, nil
 }
 
 // maxFiles is far more than any engine writes.

@@ -119,6 +119,9 @@ func (im *Import) Begin(head *Head) error {
 		if !maps.Equal(im.head.Manifest.Files, head.Manifest.Files) || !im.head.Manifest.CreatedAt.Equal(head.Manifest.CreatedAt) {
 			return errdefs.Conflictf("checkpoint %s differs from its partial download", im.id)
 		}
+		if head.Digests == nil { // a part of a file may be from the bucket
+			head.Digests = im.head.Digests
+		}
 		im.head = head
 		return nil
 	}
@@ -235,6 +238,9 @@ func (im *Import) Receive(ctx context.Context, r io.Reader) (moved int64, err er
 	}
 	im.at = nil
 	err = p.receive(ctx, r)
+	if err == nil {
+		err = im.checkDigest(ctx, p)
+	}
 	if err == nil {
 		err = im.accept(p.pos.File, p.sum.Sum32())
 	}

@@ -14,9 +14,9 @@ func (m *Manifest) Lineage() []string {
 	return append([]string{string(m.SandboxID)}, ancestors...)
 }
 
-// AncestorsOfClone returns the ancestors of a sandbox that starts from the checkpoint. It has none if it inherits no chunks.
+// AncestorsOfClone returns the ancestors of a sandbox that starts from the checkpoint. It has none if it inherits no data.
 func (m *Manifest) AncestorsOfClone() []string {
-	if m.largestChunked() == "" {
+	if m.largestChunked() == "" && len(m.SharedBytes) == 0 {
 		return nil
 	}
 	all := append([]string{m.ID}, m.Lineage()...)

@@ -34,6 +34,8 @@ type Manifest struct {
 	Engine types.Engine `json:"engine,omitempty"`
 	// Project is the name of the sandbox's project. It is empty in checkpoints from before 0.3.
 	Project string `json:"project,omitempty"`
+	// Unconfirmed means that only the node that sent the checkpoint vouches for Project.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// SandboxID is the saved sandbox. It is empty for a build's checkpoint.
 	SandboxID types.SandboxID `json:"sandbox_id,omitempty"`
 	// Ancestors are the checkpoints and sandboxes from which the sandbox has inherited files, nearest first.

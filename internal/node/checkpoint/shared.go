@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -13,6 +14,12 @@ import (
 // earlier saves, and still have what the saved sandbox has erased since.
 func (m *Manifest) MustCopyFor(project types.Project) bool {
 	return len(m.SharedBytes) > 1 && m.Project != project.String()
+}
+
+// trusts reports whether m may use the shared files of another checkpoint. Only its name identifies such a file, and a dedicated node of
+// another project knows the names of a public template.
+func (m *Manifest) trusts(other *Manifest) bool {
+	return !other.Unconfirmed && other.Project == m.Project || slices.Contains(m.Ancestors, other.ID)
 }
 
 // measureShared returns the disk usage of each shared file in a directory.
@@ -41,7 +48,8 @@ func (im *Import) linkShared(wanted *Manifest) (bytes int64) {
 	}
 	for _, m := range im.store.List() {
 		for name, usage := range m.SharedBytes {
-			if wanted.Files[name] == m.Files[name] && os.Link(filepath.Join(im.store.path(m.ID), stateDir, name), filepath.Join(im.path(), stateDir, name)) == nil {
+			if wanted.trusts(&m) && wanted.Files[name] == m.Files[name] &&
+				os.Link(filepath.Join(im.store.path(m.ID), stateDir, name), filepath.Join(im.path(), stateDir, name)) == nil {
 				bytes += usage
 			}
 		}
@@ -49,10 +57,10 @@ func (im *Import) linkShared(wanted *Manifest) (bytes int64) {
 	return bytes
 }
 
-// HoldShared pins a checkpoint that has a shared file. It returns nil if there is none.
-func (s *Store) HoldShared(name string) *Held {
+// HoldShared pins a checkpoint that has a shared file for user. It returns nil if there is none.
+func (s *Store) HoldShared(user *Manifest, name string) *Held {
 	for _, m := range s.List() {
-		if _, ok := m.SharedBytes[name]; !ok {
+		if _, ok := m.SharedBytes[name]; !ok || !user.trusts(&m) {
 			continue
 		}
 		if h, err := s.Hold(m.ID); err == nil {

@@ -46,8 +46,9 @@ type Store struct {
 
 	mu      sync.Mutex
 	entries map[string]*entry
-	busy    map[string]bool // IDs that are being created or removed
-	removed int             // counter for unique names of directories that are being removed
+	busy    map[string]bool        // IDs that are being created or removed
+	removed int                    // counter for unique names of directories that are being removed
+	digests map[string]knownDigest // by the name of a shared file; guarded by mu
 }
 
 // entry is one checkpoint. The Store's mutex guards it.

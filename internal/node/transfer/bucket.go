@@ -219,7 +219,16 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 	if err != nil {
 		return moved, err
 	}
-	return moved, b.putDocument(ctx, id, bucketSave(id, bucketHead), &checkpoint.Head{Manifest: held.Manifest, Parcel: settings, Checksums: held.Checksums()})
+	return moved, b.putHead(ctx, held, settings)
+}
+
+func (b *bucketOrigin) putHead(ctx context.Context, held *checkpoint.Held, settings []byte) error {
+	digests, err := held.SharedDigests(ctx)
+	if err != nil {
+		return err
+	}
+	id := held.Manifest.ID
+	return b.putDocument(ctx, id, bucketSave(id, bucketHead), &checkpoint.Head{Manifest: held.Manifest, Parcel: settings, Checksums: held.Checksums(), Digests: digests})
 }
 
 func (b *bucketOrigin) putDocument(ctx context.Context, of, name string, v any) error {

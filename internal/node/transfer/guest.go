@@ -78,7 +78,7 @@ func (t *Transfers) Guest(ctx context.Context, box *checkpoint.Manifest, generat
 		s.delta = t.cfg.Checkpoints.NewDeltaReader(ctx, box, need)
 	}
 	for _, name := range info.Shared {
-		h := t.cfg.Checkpoints.HoldShared(name)
+		h := t.cfg.Checkpoints.HoldShared(box, name)
 		if h == nil {
 			continue
 		}

@@ -32,6 +32,8 @@ type Sources struct {
 	// Sealed rejects a checkpoint in the bucket that is not encrypted with its key. Any node can write such a one.
 	Sealed bool
 
+	// Project is the name of the project for which the server has ordered the transfer, if it is known.
+	Project string
 	// checkpoint is set while a checkpoint and its image are fetched.
 	checkpoint string
 }

@@ -70,7 +70,7 @@ type Images interface {
 type Checkpoints interface {
 	Get(id string) (checkpoint.Manifest, error)
 	Hold(id string) (*checkpoint.Held, error)
-	HoldShared(name string) *checkpoint.Held
+	HoldShared(user *checkpoint.Manifest, name string) *checkpoint.Held
 	CheckSpace(what string, bytes int64) error
 	NewDeltaReader(ctx context.Context, of *checkpoint.Manifest, diskBytes int64) *checkpoint.DeltaReader
 	Import(id string) (*checkpoint.Import, error)
@@ -198,7 +198,9 @@ func (t *Transfers) getCheckpoint(ctx context.Context, id string, from Sources, 
 	if n += sentry; err != nil {
 		return moved + n, err
 	}
-	m, err := im.Commit(func(m *checkpoint.Manifest) { m.Replica = replica })
+	m, err := im.Commit(func(m *checkpoint.Manifest) {
+		m.Replica, m.Unconfirmed = replica, from.Project == "" || m.Project != from.Project
+	})
 	if err != nil {
 		return moved + n, err
 	}

@@ -354,6 +354,11 @@ func (mg *Migrator) receiveAt(ctx context.Context, t *transfer, to types.NodeID)
 	if err != nil {
 		return err
 	}
+	if id := t.parcel.GetCheckpoint().GetId(); id != "" { // the target would store it under that name
+		if of, _ := wire.ParsePauseID(id); of != t.Sandbox.ID {
+			return errdefs.Deniedf("checkpoint %.80q does not belong to sandbox %s", id, t.Sandbox.ID)
+		}
+	}
 	if err := mg.cluster.CheckParcel(t.parcel.GetSandbox(), t.Sandbox.ID, t.Sandbox.Project); err != nil {
 		return err
 	}
