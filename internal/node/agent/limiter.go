@@ -51,7 +51,7 @@ func (g *startLimiter) acquire(ctx context.Context, p types.Project, background 
 	}
 	if queued >= g.maxQueued {
 		g.mu.Unlock()
-		return errdefs.Exhaustedf("the start queue is full (%d sandboxes): try again later, or raise max-concurrent-starts", g.maxQueued)
+		return errdefs.Exhaustedf("the start queue is full (%d sandboxes): try again later, or raise starts-at-once", g.maxQueued)
 	}
 	at, _ := slices.BinarySearchFunc(*queue, t.round+1, func(o *waiter, round int) int { return o.round - round })
 	*queue = slices.Insert(*queue, at, t)
