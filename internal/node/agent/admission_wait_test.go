@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,15 +51,18 @@ func TestWaitingCreatesAllPass(t *testing.T) {
 			withCluster(t, 2, 5, func(c *realCluster) {
 				c.Server.Cluster.Quotas.Set("", quota)
 				c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "10m"})
+				var running atomic.Int64 // the quota briefly counts both a new sandbox and its reservation
 				c.burst(100, 100, 0, func(i int) error {
 					req := smallRequest()
 					if i%2 == 0 {
 						req.IdempotencyKey, req.Caller = fmt.Sprint("key", i), "me"
 					}
 					return c.trial(c.t.Context(), req, func() {
-						if _, used := c.Server.Cluster.Quotas.Of(""); quota.Sandboxes > 0 && used.Sandboxes > quota.Sandboxes {
-							c.t.Errorf("%d sandboxes exceed the quota", used.Sandboxes)
+						defer running.Add(-1)
+						if n := running.Add(1); quota.Sandboxes > 0 && n > quota.Sandboxes {
+							c.t.Errorf("%d sandboxes exceed the quota", n)
 						}
+						servertest.Sleep(time.Second)
 					})
 				})
 				if _, used := c.Server.Cluster.Quotas.Of(""); used.Sandboxes != 0 || c.Server.Cluster.Nodes.Explain(scheduler.Request{Resources: small()}, time.Now()).Fits != 10 {
