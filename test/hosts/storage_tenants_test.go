@@ -162,3 +162,10 @@ func TestGreedyProjectSparesItsNeighbor(t *testing.T) {
 		t.Errorf("frozen neighbors: %v, %v", frozen, err)
 	}
 }
+
+func TestLargeUploadTakesOnlyItsSize(t *testing.T) {
+	d := harness.Start(t, "--storage", "image", "--storage-size", "3GiB", "--reserved-disk", "2GiB", "--pool-min", "0", "--pool-max", "0")
+	u := newTenant(t, d, "ours", 300<<20)
+	leaveFree(t, d.DataDir()+"/node", 2<<30+400<<20)
+	u.must(u.cli(t.Context(), "volume", "cp", u.dir+"/random", "data:/large"))
+}

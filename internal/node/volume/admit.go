@@ -70,6 +70,26 @@ func (b *chargedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// sizedAhead reads the content of a new file, and keeps the file longer than what has been read. XFS reserves up to twice the size of a file
+// that writes extend, which would take the node's reserve. The writer must set the final length.
+type sizedAhead struct {
+	io.Reader
+	file *os.File
+	read int64
+}
+
+func (s *sizedAhead) Read(p []byte) (int, error) {
+	const step = 8 << 20
+	n, err := s.Reader.Read(p)
+	before := s.read / step
+	s.read += int64(n)
+	var fs unix.Statfs_t
+	if s.read/step > before && unix.Fstatfs(int(s.file.Fd()), &fs) == nil && fs.Type == unix.XFS_SUPER_MAGIC {
+		_ = s.file.Truncate(s.read + step) // only saves space
+	}
+	return n, err
+}
+
 // admitClone reserves the space for a copy of a volume's files from one directory to another, and returns it.
 func (k *Manager) admitClone(ctx context.Context, from types.VolumeID, source, target string) (bytes int64, err error) {
 	if !k.onNodeDisk(target) {

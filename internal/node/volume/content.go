@@ -365,7 +365,7 @@ func (q *request) write() (err error) {
 			err = errors.Join(err, ignoreGone(q.root.Remove(part)))
 		}
 	}()
-	if err = sparse.Copy(f, q.r.Body); err == nil {
+	if err = sparse.Copy(f, &sizedAhead{Reader: q.r.Body, file: f}); err == nil {
 		err = cmp.Or(owner.apply(q.root, part), f.Sync())
 	}
 	if err = errors.Join(err, f.Close()); err != nil {

@@ -378,6 +378,7 @@ func (t *treeReceiver) file(h *tar.Header, from io.Reader) error {
 
 // contents leaves holes where there are zeros.
 func (t *treeReceiver) contents(f *os.File, h *tar.Header, from io.Reader) error {
+	from = &sizedAhead{Reader: from, file: f}
 	for at := int64(0); at < h.Size; {
 		n, err := io.ReadFull(from, t.buf[:min(int64(len(t.buf)), h.Size-at)])
 		if err != nil {
