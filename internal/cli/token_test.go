@@ -137,6 +137,9 @@ func TestTokenUsage(t *testing.T) {
 			t.Errorf("%s: %+v", args, r)
 		}
 	}
+	if r := w.do("token", "create", "--allow", ""); r.code != exitUsage {
+		t.Errorf("an empty --allow: exit code %d", r.code)
+	}
 	if r := w.do("token", "create", "--role", "server", "--uses", "2"); r.code != exitUsage || !strings.Contains(r.err, "one token for each server") {
 		t.Errorf("%+v", r)
 	}

@@ -76,6 +76,9 @@ func (cc clusterCommands) tokenCreate() *cobra.Command {
 		Example: "  cloister token create\n  cloister token create --role proxy --ttl 10m\n  cloister token create --role server\n  cloister token create --uses 0 --ttl 24h --replace",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("allow") && strings.Trim(allowed, ", ") == "" {
+				return &command.UsageError{Err: errors.New("--allow names no project: omit it to allow all projects")}
+			}
 			if ttl < time.Second {
 				return &command.UsageError{Err: fmt.Errorf("ttl %s: must be 1s to 720h", ttl)}
 			}
@@ -113,6 +116,9 @@ func (cc clusterCommands) printNewToken(t client.CreatedJoinToken) error {
 		command.Row(w, "cloister join "+server+" --token "+t.Text+role)
 		_, _ = fmt.Fprintf(cc.Err, "Run this as root on the host that joins as a %s. The token is valid for %s until %s, and is shown only once.\n",
 			t.Role, hostCount(t.Uses), t.ExpiresAt.Local().Format(time.DateTime))
+		if len(t.AllowedProjects) > 0 {
+			_, _ = fmt.Fprintf(cc.Err, "Its nodes may serve only these projects: %s\n", strings.Join(t.AllowedProjects, ", "))
+		}
 	})
 }
 

@@ -122,7 +122,8 @@ func (s *session) cut(ctx context.Context, err error) error {
 		return fmt.Errorf("%w; the command was terminated with it", fate)
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("the connection to sandbox %s was closed; the command continues, unless the sandbox was restarted or rolled back", s.guest.Sandbox.ID)
+		return fmt.Errorf("the connection to sandbox %s was closed, as after an outage or the revocation of a key; "+
+			"the command continues, unless the sandbox was restarted or rolled back", s.guest.Sandbox.ID)
 	}
 	if err != nil {
 		return fmt.Errorf("the connection to sandbox %s was lost: %w", s.guest.Sandbox.ID, startError(err))
