@@ -121,9 +121,9 @@ func (c *Client) MountVolume(ctx context.Context, sandbox string, m VolumeMount)
 }
 
 // UnmountVolume removes the mount at a path from a running sandbox. It fails with a conflict while a process uses the mount.
-func (c *Client) UnmountVolume(ctx context.Context, sandbox, path string) (Sandbox, error) {
+func (c *Client) UnmountVolume(ctx context.Context, sandbox, mountPath string) (Sandbox, error) {
 	var out Sandbox
-	_, err := c.call(ctx, http.MethodDelete, "/v1/sandboxes/"+url.PathEscape(sandbox)+"/mounts?path="+url.QueryEscape(path), nil, &out)
+	_, err := c.call(ctx, http.MethodDelete, "/v1/sandboxes/"+url.PathEscape(sandbox)+"/mounts?path="+url.QueryEscape(mountPath), nil, &out)
 	return out, err
 }
 

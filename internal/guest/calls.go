@@ -84,7 +84,7 @@ func (t *calls) once(ctx context.Context, id string, do func(context.Context) (a
 	}
 	c.result, c.err = do(withValues{own, context.WithoutCancel(ctx)}) //nolint:contextcheck // as above
 	close(c.done)
-	if own.Err() == context.Canceled { //nolint:errorlint // never wrapped
+	if own.Err() == context.Canceled {
 		c.release()
 	}
 	return c, c.err

@@ -102,7 +102,7 @@ func (g *guests) isCurrent(id types.SandboxID, transport *http.Transport) bool {
 
 // isFollowUp reports whether the request belongs to a call that the client continues itself. It neither waits nor resumes a sandbox. The
 // client repeats it after 503, and gives up after 502.
-func (t target) isFollowUp() bool {
+func (t *target) isFollowUp() bool {
 	return t.port == GuestAgentPort && strings.HasPrefix(t.path, resume.Prefix+"/")
 }
 

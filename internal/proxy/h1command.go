@@ -32,7 +32,7 @@ func (t *transit) bufferCommand() (bool, error) {
 		c.setDeadline(time.Now().Add(commandBodyWait))
 		n, err := c.conn.Read(t.readWindow(buf))
 		if n == 0 && err != nil {
-			return false, nil //nolint:nilerr // the upload waits for a slow client, and reports one that has left
+			return false, nil // the upload waits for a slow client, and reports one that has left
 		}
 		var used int
 		if c.out, used, err = t.body.take(c.out, buf[:n]); err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -118,7 +119,7 @@ func TestUnreadOutsideEventsAreLimited(t *testing.T) {
 
 func randomName(rng *rand.Rand) (name string) {
 	for range 1 + rng.IntN(3) {
-		name += "/" + string(rune('a'+rng.IntN(3)))
+		name = filepath.Join(name, string(rune('a'+rng.IntN(3))))
 	}
 	return name
 }
@@ -174,7 +175,7 @@ func TestOutsideChangesBetweenSaves(t *testing.T) {
 			g, old = old, g
 		}
 		old.stop()
-		name := fmt.Sprint(round)
+		name := strconv.Itoa(round)
 		g.check(putOutside(dir + "/stays/" + name))
 		g.want("cat /app/stays/"+name, dir+"/stays/"+name)
 		g.awaitEvents("create:/app/stays:" + name)

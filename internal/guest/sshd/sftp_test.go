@@ -156,7 +156,7 @@ func (p *sftpPeer) call(request string, args ...any) string {
 		return p.attributes()
 	}
 	if strings.Contains(request, "statvfs") { // without the free space
-		return fmt.Sprint(p.unread[:24], p.unread[72:])
+		return fmt.Sprintf("%x %x", p.unread[:24], p.unread[72:])
 	}
 	return fmt.Sprintf("%q", p.unread)
 }

@@ -21,7 +21,7 @@ func TestUnmountHoldsAfterRecovery(t *testing.T) {
 				return struct {
 					*extractingEngine
 					engine.Unmounter
-				}{&extractingEngine{Engine: inner}, inner.(engine.Unmounter)}
+				}{&extractingEngine{Engine: inner}, inner.(engine.Unmounter)} //nolint:errcheck // the fake engine is one
 			}
 			t, n, volume := m.t, m.boot(), string(types.NewVolumeID())
 			_, err := n.PutVolume(t.Context(), &agentv1.PutVolumeRequest{Volume: &agentv1.Volume{Id: volume}})

@@ -21,7 +21,7 @@ const (
 	maxDelay   = 500 * time.Millisecond
 )
 
-// ErrHandOver, as the cause of a call's cancellation, lets the agent hold the output for another reader.
+// ErrHandOver is the cause with which to cancel a call whose output the agent should hold for another reader.
 var ErrHandOver = errors.New("another reader takes over")
 
 var errRefused = errors.New("the call cannot be continued")

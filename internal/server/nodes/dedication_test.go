@@ -87,10 +87,10 @@ func TestReportCannotClaimDataOfOthers(t *testing.T) {
 		if err := c.ReportChanges(t, n, []*nodev1.Change{{Sequence: 1, Type: "started", Sandbox: wire.SandboxToWire(&box)}}); err != nil {
 			t.Fatal(err)
 		}
-		if got := c.Server.Cluster.Index.Has(box.ID); got != (name == "own") {
+		if got := c.Cluster.Index.Has(box.ID); got != (name == "own") {
 			t.Errorf("%s: indexed = %t", name, got)
 		}
-		if _, err := c.Server.Cluster.IndexResponse(n.ID, wire.SandboxToWire(&box)); (err == nil) != (name == "own") {
+		if _, err := c.Cluster.IndexResponse(n.ID, wire.SandboxToWire(&box)); (err == nil) != (name == "own") {
 			t.Errorf("%s in a response: %v", name, err)
 		}
 	}
@@ -104,7 +104,7 @@ func TestDedicatedNodeSuppliesNoOtherProject(t *testing.T) {
 	sibling := servertest.NewNode("cccccc")
 	sibling.ContainerProjects = n.ContainerProjects
 	c.Join(t, sibling)
-	table := c.Server.Cluster.Nodes
+	table := c.Cluster.Nodes
 	for _, digest := range []string{servertest.BaseDigest, "sha256:1"} {
 		if got := table.Peers(c.Node.ID, digest); len(got) > 0 {
 			t.Errorf("the general node would fetch %s from %v", digest, got)
@@ -146,16 +146,16 @@ func TestBuildOfADedicatedNodeStaysInItsProjects(t *testing.T) {
 			t.Errorf("in its own project: %v", err)
 		}
 	}
-	c.Server.Cluster.Nodes.MarkDisconnected(c.Node.ID, time.Now())
+	c.Cluster.Nodes.MarkDisconnected(c.Node.ID, time.Now())
 	app := build(n, "a1", servertest.RecipeFrom("a"))
 	c.Join(t, c.Node)
 	wantShared(app, false)
-	if got := c.Server.Cluster.Nodes.Peers("dddddd", "sha256:a1"); len(got) == 0 {
+	if got := c.Cluster.Nodes.Peers("dddddd", "sha256:a1"); len(got) == 0 {
 		t.Error("the project cannot use its build on a general node")
 	}
 
-	c.Server.Cluster.Nodes.SetImage(c.Node.ID, "sha256:a1", true)
-	c.Server.Cluster.Nodes.MarkDisconnected(n.ID, time.Now())
+	c.Cluster.Nodes.SetImage(c.Node.ID, "sha256:a1", true)
+	c.Cluster.Nodes.MarkDisconnected(n.ID, time.Now())
 	wantShared(build(c.Node, "a2", templates.Recipe{FromTemplate: "a1"}), false)
 
 	c.Join(t, n)
@@ -200,7 +200,7 @@ func TestParcelCannotChangeItsProject(t *testing.T) {
 		"volume":  {ID: id, Project: "evals", Volumes: []types.VolumeMount{{Volume: v.ID, Path: "/v"}}},
 	} {
 		box.State = types.StateMigrating
-		if err := c.Server.Cluster.CheckParcel(wire.SandboxToWire(&box), id, "evals"); (err == nil) != (name == "own") {
+		if err := c.Cluster.CheckParcel(wire.SandboxToWire(&box), id, "evals"); (err == nil) != (name == "own") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

@@ -65,7 +65,6 @@ func (h *guestHandler) terminal(w http.ResponseWriter, r *http.Request) error {
 		}
 		return nil // Accept has responded
 	}
-	c.SetReadLimit(maxInput)
 	if over { // a browser cannot read an HTTP error here, and would reconnect forever
 		endTerminal(ctx, c, -1)
 		return nil
@@ -135,7 +134,7 @@ func openTerminal(ctx context.Context, guest *guestio.Guest, q url.Values) (*gue
 	if pid == 0 {
 		return guest.Shell(ctx, size)
 	}
-	return guest.Attach(ctx, uint32(pid), size, int64(offset)) //nolint:gosec // bounded above
+	return guest.Attach(ctx, uint32(pid), size, offset) //nolint:gosec // bounded above
 }
 
 // forwardOutput forwards the terminal's output until the process exits or a connection fails.
@@ -179,6 +178,7 @@ func sendControl(ctx context.Context, c *websocket.Conn, news client.TerminalEve
 // forwardInput forwards input and resizes until the client disconnects. A normal close kills the process. After any other disconnect the client
 // can reattach.
 func forwardInput(ctx context.Context, c *websocket.Conn, t *guestio.Terminal, seen *workshop.Screen) {
+	c.SetReadLimit(maxInput)
 	for {
 		kind, data, err := c.Read(ctx)
 		if websocket.CloseStatus(err) == websocket.StatusNormalClosure { // browsers only send this code on request
