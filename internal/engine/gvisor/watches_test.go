@@ -119,7 +119,7 @@ func TestUnreadOutsideEventsAreLimited(t *testing.T) {
 
 func randomName(rng *rand.Rand) (name string) {
 	for range 1 + rng.IntN(3) {
-		name = filepath.Join(name, string(rune('a'+rng.IntN(3))))
+		name = filepath.Join("/", name, string(rune('a'+rng.IntN(3))))
 	}
 	return name
 }

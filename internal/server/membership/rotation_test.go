@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/membership"
@@ -18,6 +19,10 @@ import (
 
 // noMembers is a store without members. It implements only what a rotation calls.
 type noMembers struct{ membership.Records }
+
+func (noMembers) Member(context.Context, types.Member) (store.Member, error) {
+	return store.Member{}, errdefs.ErrNotFound
+}
 
 func (noMembers) Members(context.Context) ([]store.Member, error) { return nil, nil }
 

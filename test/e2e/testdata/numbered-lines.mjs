@@ -48,4 +48,6 @@ writeFileSync(`${directory}/started`, '')
 const short = await Promise.all(sandboxes.slice(0, 2).map(interact))
 await Promise.all(sandboxes.map(sandbox => sandbox.files.write('stop', '')))
 const sum = counts => counts.reduce((a, b) => a + b)
-process.stdout.write(`${running.length} commands with ${sum(await Promise.all(running))} lines, and ${sum(short)} short commands\n`)
+process.stdout.write(
+  `${running.length} commands with ${sum(await Promise.all(running))} lines, and ${sum(short)} short commands\n`,
+)

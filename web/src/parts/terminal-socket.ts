@@ -7,7 +7,12 @@ export type Size = { columns: number; rows: number }
 export type Phase = 'opening' | 'open' | 'lost' | 'ended'
 
 /** Returns the URL of a new terminal, or of a process from an offset. If fresh is true, the server should replay earlier output. */
-export type Address = (size: Size, process: number | undefined, fresh: boolean, offset: number | undefined) => string | Promise<string>
+export type Address = (
+  size: Size,
+  process: number | undefined,
+  fresh: boolean,
+  offset: number | undefined,
+) => string | Promise<string>
 
 type ControlMessage = { process?: number; offset?: number; exit?: number; replay?: boolean; columns?: number; rows?: number }
 

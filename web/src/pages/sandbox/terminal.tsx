@@ -21,7 +21,12 @@ export default function SandboxTerminal({ id, sandbox }: { id: string; sandbox: 
       storageKey={id}
       name={t.sandboxes.tabs.terminal}
       address={(size, process, fresh, offset) =>
-        apiUrl(`/v1/sandboxes/${encodeURIComponent(id)}/terminal`, { ...size, process, offset, replay: fresh ? 'yes' : undefined })
+        apiUrl(`/v1/sandboxes/${encodeURIComponent(id)}/terminal`, {
+          ...size,
+          process,
+          offset,
+          replay: fresh ? 'yes' : undefined,
+        })
       }
     />
   )
