@@ -87,8 +87,8 @@ func TestDenials(t *testing.T) {
 			t.Errorf("%s; want it denied", line)
 		}
 	}
-	if len(results) != 17 {
-		t.Errorf("got %d results, want 17", len(results))
+	if len(results) != 18 {
+		t.Errorf("got %d results, want 18", len(results))
 	}
 }
 

@@ -24,9 +24,20 @@ func main() {
 	case "change":
 		lines = append(lines, fmt.Sprint(change()))
 	}
+	awaitVolume()
 	_ = os.WriteFile("/out/result.new", []byte(strings.Join(lines, "\n")), 0o644)
 	_ = os.Rename("/out/result.new", "/out/result")
 	time.Sleep(time.Hour)
+}
+
+// awaitVolume waits for /out, which the engine attaches after the first process has started.
+func awaitVolume() {
+	for {
+		if table, _ := os.ReadFile("/proc/self/mountinfo"); strings.Contains(string(table), " /out ") {
+			return
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
 }
 
 func call(number uintptr, args ...uintptr) func() error {
@@ -65,6 +76,7 @@ func denied() map[string]func() error {
 		"link change":    changeLink(unix.SIOCSIFMTU, func(r *unix.Ifreq) { r.SetUint32(1400) }),
 		"packet socket":  socket(unix.AF_PACKET, unix.SOCK_RAW, 0),
 		"vsock":          socket(unix.AF_VSOCK, unix.SOCK_STREAM, 0),
+		"mount_setattr":  call(unix.SYS_MOUNT_SETATTR), // would make a read-only volume writable
 		"mount":          func() error { return unix.Mount("t", "/tmp", "tmpfs", 0, "") },
 		"new mount API":  func() error { _, err := unix.Fsopen("tmpfs", 0); return err },
 		"unmount":        func() error { return unix.Unmount("/proc/sys", 0) },
