@@ -237,17 +237,19 @@ func attachedCommand() feature {
 		},
 		check: func(t *testing.T, s, result *subject, e effect) {
 			t.Helper()
-			if e == copied || e == unchanged {
+			untouched := e == copied || e == unchanged
+			if untouched {
 				s.want(t, "release", "", "")
-				if got := <-exited; got != (exit{"finished\n", 0}) {
-					t.Errorf("the client got %+v; want the command's output", got)
-				}
-			} else if got := <-exited; got.code == 0 {
-				t.Errorf("the client got %+v; want an error", got)
 			}
 			if e != deleted && e != unchanged {
 				result.want(t, "release", "", "")
 				result.eventually(t, "read", "/tmp/done", "kept")
+			}
+			// TestCommandsEnd and TestCommandsSurviveMaintenance check which interruptions end a stream.
+			got := <-exited
+			finished, failed := got == exit{"finished\n", 0}, got.output == "" && got.code != 0
+			if (!finished || e == deleted) && (!failed || untouched) {
+				t.Errorf("the client got %+v", got)
 			}
 		},
 	}
