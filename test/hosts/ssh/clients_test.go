@@ -93,9 +93,9 @@ func (w workstation) terminal(t *testing.T) {
 	j = w.start(t, `ssh -tt $BOX 'trap ">hangup; exit" HUP; echo ready; while :; do sleep 0.1; done'`, "ready")
 	must(t, j.Cancel())
 	w.run(t, `ssh $BOX 'until [ -e hangup ]; do sleep 0.1; done'`)
-	j = w.start(t, `ssh -tt $BOX 'set -m; trap ">leader; exit" HUP; sh -c "echo ready; exec sleep 600"; :'`, "ready") // a job has the terminal
+	j = w.start(t, `ssh -tt $BOX 'set -m; echo $$ >leader; sh -c "echo ready; exec sleep 60"; sleep 60'`, "ready") // a job has the terminal
 	must(t, j.Cancel())
-	w.run(t, `ssh $BOX 'for i in {1..300}; do [ -e leader ] && exit; sleep 0.1; done; exit 1'`)
+	w.run(t, `ssh $BOX 'for i in {1..300}; do [ -e /proc/$(cat leader) ] || exit 0; sleep 0.1; done; exit 1'`)
 }
 
 func (w workstation) files(t *testing.T) {
