@@ -19,8 +19,11 @@ test('an open page shows a notice during a server restart and reconnects', async
   await row(page, 'job=crawl').getByRole('link').click()
   await page.getByRole('link', { name: 'Terminal' }).click()
   await expect(page.getByText('Connected')).toBeVisible()
-  await page.keyboard.type('word=kept; for i in {1..12}; do printf "$i,"; sleep 0.5; done\n')
-  await expect(page.locator('.xterm-rows')).toContainText('1,')
+  // The shell counts until Enter is pressed, so its output spans an outage of any length.
+  const count = 'until [ -e /tmp/$$ ]; do printf "$((++i)),"; sleep 0.25; done; echo "last=$i"'
+  await page.keyboard.type(`word=kept; ({ ${count}; } & read; >/tmp/$$; wait)\n`)
+  const screen = page.locator('.xterm-rows')
+  await expect(screen).toContainText('1,2,')
   const kept = () => performance.getEntriesByType('resource').some(one => /\/keys-[^/]*\.js$/.test(one.name))
   await page.waitForFunction(kept) // the shortcuts dialog must be prefetched before the server stops
   await request.post(`${process.env.CONSOLE_CONTROL}/stop`)
@@ -33,7 +36,11 @@ test('an open page shows a notice during a server restart and reconnects', async
   await expect(page.getByText('Cannot reach the server')).toHaveCount(0)
   await expect(page.getByText('Connected')).toBeVisible()
   await page.locator('.xterm').click()
+  await page.keyboard.press('Enter')
+  await expect(screen).toContainText(/last=\d/) // the echo of earlier input would split the numbers
   await page.keyboard.type('echo "it is $word"\n')
-  await expect(page.locator('.xterm-rows')).toContainText('it is kept')
-  await expect(page.locator('.xterm-rows')).toContainText('1,2,3,4,5,6,7,8,9,10,11,12,')
+  await expect(screen).toContainText('it is kept')
+  const text = (await screen.textContent()) ?? ''
+  const last = Number(/last=(\d+)/.exec(text)?.[1])
+  expect(text.match(/\d+,/g)).toEqual(Array.from({ length: last }, (_, i) => `${i + 1},`))
 })
