@@ -75,9 +75,11 @@ func mounting(volume string, on *harness.Machine) client.CreateSandboxRequest {
 	return ask
 }
 
-func (c *cluster) mount(t *testing.T, volume string, on *harness.Machine) box {
+func (c *cluster) mount(t *testing.T, volume string, on *harness.Machine, others ...client.VolumeMount) box {
 	t.Helper()
-	s, err := c.conn.API.CreateSandbox(t.Context(), mounting(volume, on))
+	ask := mounting(volume, on)
+	ask.Volumes = append(ask.Volumes, others...)
+	s, err := c.conn.API.CreateSandbox(t.Context(), ask)
 	must(t, err)
 	g, err := c.conn.Guest(t.Context(), s.ID, "root")
 	must(t, err)

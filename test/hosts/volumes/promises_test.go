@@ -135,9 +135,13 @@ func (c *cluster) fenced(t *testing.T, volumes ...client.CreateVolumeRequest) {
 	t.Helper()
 	t.Run("a dead node returns", func(t *testing.T) {
 		api, paused := c.conn.API, map[string]string{}
+		// A sandbox with a local volume gets no replica. With one, the node would refuse the resume before it checks the volume's owner.
+		anchor := client.VolumeMount{Volume: c.volume(t, client.CreateVolumeRequest{Class: "local", Shared: true}), Path: "/anchor"}
+		_, err := api.MoveVolume(t.Context(), anchor.Volume, c.two.Name)
+		must(t, err)
 		for _, ask := range volumes {
 			v := c.volume(t, ask)
-			b := c.mount(t, v, c.two)
+			b := c.mount(t, v, c.two, anchor)
 			b.run("echo before > /data/notes; sync /data/notes")
 			_, err := api.PauseSandbox(t.Context(), b.Sandbox.ID, "")
 			must(t, err)
