@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -107,11 +108,16 @@ func TestDiskIsNotMemory(t *testing.T) {
 func exhaustMemory(t *testing.T, e *Engine, id types.SandboxID) {
 	t.Helper()
 	program := cmp.Or(os.Getenv("GVISOR_TEST_GUEST"), built(t, "guest")) //nolint:forbidigo // see buildImage
-	cmd := exec.CommandContext(t.Context(), program, "alloc", strconv.Itoa(1<<30))
+	// With memory from before its move, the process could outweigh the guest, and the kernel would kill it first.
+	cmd := exec.CommandContext(t.Context(), program, "alloc-after-input", strconv.Itoa(1<<30))
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.cgroups.Move(id, cmd.Process.Pid); err != nil {
+	if err := errors.Join(e.cgroups.Move(id, cmd.Process.Pid), input.Close()); err != nil {
 		t.Error(err)
 	}
 	_ = cmd.Wait() // the kernel kills it after the guest

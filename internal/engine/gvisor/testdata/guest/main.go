@@ -28,6 +28,9 @@ func main() {
 	case "exit":
 		n, _ := strconv.Atoi(arg)
 		os.Exit(n)
+	case "alloc-after-input":
+		_, _ = os.Stdin.Read([]byte{0})
+		fallthrough
 	case "alloc":
 		alloc(arg)
 		rest()
