@@ -24,6 +24,7 @@ import (
 func printNumberedLines(t *testing.T, c *harness.Cluster, proxyURL string, sandboxes, commands int) (finish func()) {
 	t.Helper()
 	dir, e2e := filepath.Join(c.Server.Dir, "lines"), filepath.Join(harness.Root(), "test", "e2e")
+	harness.InstallPackages(t, e2e)
 	script := fmt.Sprintf(`mkdir %s; eval "$(%s env --data-dir %s)"; cd %s; E2B_SANDBOX_URL=%s exec node_modules/.bin/node testdata/numbered-lines.mjs %[1]s %[6]d %d 2>&1`,
 		dir, harness.Binary(t), c.Server.DataDir(), e2e, proxyURL, sandboxes, commands)
 	var sdk sync.WaitGroup
