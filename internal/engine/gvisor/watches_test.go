@@ -73,6 +73,34 @@ func TestWatchedFilesChangedWhilePaused(t *testing.T) {
 	g.awaitEvents("modify:/app/src/same.js", "create:/app/src:new.js")
 }
 
+// TestSocketsDoNotPinTheirDirectories changes directories that look empty from outside: sockets and FIFOs exist only in the sentry.
+func TestSocketsDoNotPinTheirDirectories(t *testing.T) {
+	dirs := []string{"", "/stays/deep", "/removed/deep", "/replaced", "/taken"}
+	g, dir := watching(t)
+	for _, name := range dirs {
+		g.check(os.MkdirAll(dir+name, 0o755))
+		g.want("listen /app"+name+"/socket", "<nil>")
+		g.want("fifo /app"+name+"/fifo", "<nil>")
+	}
+	saved := g.snapshot()
+	g.check(errors.Join(os.RemoveAll(dir+"/removed"), os.Remove(dir+"/replaced"), putOutside(dir+"/replaced"), putOutside(dir+"/taken/socket")))
+	for range 2 {
+		g = g.clone(saved)
+		g.want("ls /app", "fifo replaced socket stays taken")
+		g.want("ls /app/stays/deep", "fifo socket")
+		g.want("ls /app/taken", "fifo socket")
+		g.want("cat /app/taken/socket", dir+"/taken/socket")
+		for _, name := range dirs[:2] {
+			g.want("call /app"+name+"/socket", "/app"+name+"/socket")
+		}
+		saved = g.snapshot()
+	}
+	g.want("rm /app/stays/deep/socket", "<nil>")
+	g.want("rm /app/stays/deep/fifo", "<nil>")
+	g.want("rm /app/stays/deep", "<nil>")
+	g.clone(g.snapshot()).want("ls /app/stays", "")
+}
+
 func TestWatcherSeesOutsideChanges(t *testing.T) {
 	g, dir := watching(t, "a.js", "b.js", "src/c.js")
 	g.check(putOutside(dir + "/a.js"))
@@ -158,7 +186,7 @@ func TestOutsideChangesBetweenSaves(t *testing.T) {
 		g.want("watch /app", "<nil>")
 		changeTree(rng, dir)
 		for range 8 {
-			g.ask([]string{"sum", "owner", "watch", "rm"}[rng.IntN(4)] + " /app" + randomName(rng))
+			g.ask([]string{"sum", "owner", "watch", "rm", "listen"}[rng.IntN(5)] + " /app" + randomName(rng))
 		}
 		old, changed := g, make(chan struct{})
 		go func() { changeTree(rng, dir); close(changed) }()

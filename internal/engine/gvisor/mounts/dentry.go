@@ -59,6 +59,9 @@ func (d dentry) acquire() bool {
 // cached. Preconditions: nothing else uses the file system.
 func (d dentry) walkUp(name string, visit func(name string, d dentry, idle bool)) (idle bool) {
 	refs := private.GoferRefs.Of(d.v).Load()
+	if d.isSyntheticFile() {
+		refs--
+	}
 	children := private.GoferChildren.Value(d.v)
 	for base, child := range children.Seq2() {
 		if !child.IsNil() && (dentry{child.Interface()}).walkUp(path.Join(name, base.String()), visit) {

@@ -84,6 +84,9 @@ func hideIdleFiles(fs *vfs.Filesystem) {
 		for base, child := range children.Seq2() {
 			if hidden[child.Interface()] {
 				children.SetMapIndex(base, reflect.Value{})
+				if (dentry{child.Interface()}).isSyntheticFile() {
+					*private.GoferSyntheticChildren.Of(d.v)--
+				}
 			}
 		}
 	})
@@ -96,13 +99,18 @@ func restoreWatches(k *kernel.Kernel) {
 	ctx, files := k.SupervisorContext(), loadedFiles
 	loadedFiles = nil
 	for _, f := range files {
-		if f.idle {
+		if f.idle && !f.isSyntheticFile() { // which has a reference already
 			f.public().IncRef()
+		}
+	}
+	for i := range files {
+		f := &files[i]
+		if f.idle = f.idle && (!f.isSyntheticFile() || !f.relink(ctx, f.name)); f.idle {
 			k.VFS().InvalidateDentry(ctx, f.public()) // it is no mount point, so there is nothing to release
 		}
 	}
 	for _, f := range files {
-		if len(f.watches()) > 0 {
+		if len(f.watches()) > 0 && (f.idle || !f.isSyntheticFile()) {
 			f.restore(ctx, k)
 		}
 	}

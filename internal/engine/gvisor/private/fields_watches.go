@@ -1,7 +1,7 @@
 package private
 
 import (
-	_ "unsafe" // for go:linkname
+	"unsafe"
 
 	"gvisor.dev/gvisor/pkg/atomicbitops"
 	"gvisor.dev/gvisor/pkg/lisafs"
@@ -29,13 +29,14 @@ var (
 	WatchTarget    = field[*vfs.Dentry](watch, "target")
 	WatchMask      = field[atomicbitops.Uint32](watch, "mask")
 
-	GoferPublicFS  = field[vfs.Filesystem](goferFS, "vfsfs")
-	GoferRenameMu  = field[sync.RWMutex](goferFS, "renameMu")
-	GoferName      = field[string](goferDentry, "name")
-	GoferParent    = opaque(goferDentry, "parent", "atomic.Pointer[dentry]")
-	GoferFS        = opaque(goferInode, "fs", "*filesystem")
-	GoferImpl      = field[any](goferInode, "impl")
-	GoferControlFD = field[lisafs.ClientFD]("pkg/sentry/fsimpl/gofer.lisafsInode", "controlFD")
+	GoferPublicFS          = field[vfs.Filesystem](goferFS, "vfsfs")
+	GoferRenameMu          = field[sync.RWMutex](goferFS, "renameMu")
+	GoferName              = field[string](goferDentry, "name")
+	GoferParent            = opaque(goferDentry, "parent", "atomic.Pointer[dentry]")
+	GoferSyntheticChildren = field[int](goferDentry, "syntheticChildren")
+	GoferFS                = opaque(goferInode, "fs", "*filesystem")
+	GoferImpl              = field[any](goferInode, "impl")
+	GoferControlFD         = field[lisafs.ClientFD]("pkg/sentry/fsimpl/gofer.lisafsInode", "controlFD")
 )
 
 // NewInotifyEvent creates an event for QueueInotifyEvent.
@@ -47,3 +48,8 @@ func NewInotifyEvent(wd int32, name string, events, cookie uint32) *vfs.Event
 //
 //go:linkname QueueInotifyEvent gvisor.dev/gvisor/pkg/sentry/vfs.(*Inotify).queueEvent
 func QueueInotifyEvent(i *vfs.Inotify, e *vfs.Event)
+
+// CacheGoferChild enters a dentry in a directory, and makes that its parent.
+//
+//go:linkname CacheGoferChild gvisor.dev/gvisor/pkg/sentry/fsimpl/gofer.(*dentry).cacheNewChildLocked
+func CacheGoferChild(dir, child unsafe.Pointer, name string)

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -251,6 +252,25 @@ func answer(cmd, arg string) string {
 		f, err := os.Open(arg)
 		locks = append(locks, f)
 		return fmt.Sprint(err)
+	case "listen": // on a Unix socket, whose clients get its path
+		l, err := net.Listen("unix", arg)
+		if err == nil {
+			go func() {
+				for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+					_, _ = c.Write([]byte(arg))
+					c.Close()
+				}
+			}()
+		}
+		return fmt.Sprint(err)
+	case "call":
+		c, err := net.Dial("unix", arg)
+		if err != nil {
+			return "no listener"
+		}
+		defer c.Close()
+		b, _ := io.ReadAll(c)
+		return string(b)
 	case "locked": // the contents of the locked files
 		var all []string
 		for _, f := range locks {
