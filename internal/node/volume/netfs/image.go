@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/ext4"
 )
 
 // image runs the rbd command for a pool. Each volume is a block device with its own file system. Ceph enforces a single writer with an
@@ -212,7 +213,7 @@ func (im *Images) Resize(ctx context.Context, id string, size int64) error {
 			err = p.mount(ctx, im.source, device)
 		}
 		if err == nil {
-			_, err = run(ctx, "resize2fs", device)
+			err = ext4.Grow(p.dir, size>>20<<20)
 		}
 		return err
 	})
