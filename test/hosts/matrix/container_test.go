@@ -28,6 +28,7 @@ func TestMatrixOfContainers(t *testing.T) {
 			s := f.newSubject(t, slices.DeleteFunc(features(), func(ft feature) bool {
 				return op.refusals[ft.name] != "" || ft.name == inMemory || boots && ft.needsProcesses()
 			}))
+			s.streamsEnd = op.endsStreams
 			result, err := op.run(t, s)
 			must(t, err)
 			if op.effect != deleted {

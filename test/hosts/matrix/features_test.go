@@ -237,19 +237,18 @@ func attachedCommand() feature {
 		},
 		check: func(t *testing.T, s, result *subject, e effect) {
 			t.Helper()
-			untouched := e == copied || e == unchanged
-			if untouched {
+			if e == copied || e == unchanged {
 				s.want(t, "release", "", "")
 			}
 			if e != deleted && e != unchanged {
 				result.want(t, "release", "", "")
 				result.eventually(t, "read", "/tmp/done", "kept")
 			}
-			// TestCommandsEnd and TestCommandsSurviveMaintenance check which interruptions end a stream.
-			got := <-exited
-			finished, failed := got == exit{"finished\n", 0}, got.output == "" && got.code != 0
-			if (!finished || e == deleted) && (!failed || untouched) {
-				t.Errorf("the client got %+v", got)
+			switch got := <-exited; {
+			case s.streamsEnd && (got.output != "" || got.code == 0):
+				t.Errorf("the client got %+v; want an error", got)
+			case !s.streamsEnd && got != exit{"finished\n", 0}:
+				t.Errorf("the client got %+v; want the command's output", got)
 			}
 		},
 	}

@@ -42,6 +42,7 @@ func newFixture(t *testing.T, more ...string) *fixture {
 	secure, caFile := newHTTPSServer(t)
 	hostRoot := t.TempDir()
 	flags := []string{"--host-paths", hostRoot, "--node-heartbeat", "300ms", "--idle-cpu", "0", "--resolvers", resolverAddr, "--egress-ca-file", caFile}
+	flags = append(flags, "--node-down-after", "1m") // that ends streams, and a busy host restarts slowly
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{"testdata/probe"}, Flags: append(flags, more...)})
 	f := &fixture{cluster: c, hostRoot: hostRoot, internet: newInternet(t, c, secure), api: c.Client().WithProject(project), http: c.Server.HTTP()}
 	t.Cleanup(f.http.CloseIdleConnections)
@@ -125,6 +126,8 @@ type subject struct {
 	name     string
 	request  createRequest
 	features []feature
+	// streamsEnd is endsStreams of the operation under test.
+	streamsEnd bool
 }
 
 // newSubject starts a sandbox with the features.

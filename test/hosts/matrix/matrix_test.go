@@ -31,6 +31,8 @@ type operation struct {
 	run func(t *testing.T, s *subject) (*subject, error)
 	// boots means that the result has new processes.
 	boots bool
+	// endsStreams means that a client that is attached to a command gets an error.
+	endsStreams bool
 	// refusals maps the features that rule the operation out to a part of its error message.
 	refusals map[string]string
 }
@@ -60,6 +62,7 @@ func TestMatrix(t *testing.T) {
 		t.Run(op.name, func(t *testing.T) {
 			t.Run("done", func(t *testing.T) {
 				s := f.newSubject(t, slices.DeleteFunc(features(), func(ft feature) bool { return op.refusals[ft.name] != "" || op.boots && ft.needsProcesses() }))
+				s.streamsEnd = op.endsStreams
 				result, err := op.run(t, s)
 				if err != nil {
 					t.Fatal(err)

@@ -18,18 +18,18 @@ func operations() []operation {
 		return map[string]string{exclusiveVolume: message, sharedLock: message, hostDir: message, lateMount: message}
 	}
 	return []operation{
-		{name: "pause and resume", effect: restored, run: pauseAndResume},
-		{name: "auto-pause", effect: restored, run: autoPause},
+		{name: "pause and resume", effect: restored, endsStreams: true, run: pauseAndResume},
+		{name: "auto-pause", effect: restored, endsStreams: true, run: autoPause},
 		{name: "snapshot and create", effect: copied, run: createFromSnapshot, refusals: refuseVolumes("save only its files")},
 		{name: "fork", effect: copied, run: fork, refusals: map[string]string{exclusiveVolume: "is mounted by", sharedLock: "lock"}},
-		{name: "rollback", effect: restored, run: rollback, refusals: refuseVolumes("save only its files")},
+		{name: "rollback", effect: restored, endsStreams: true, run: rollback, refusals: refuseVolumes("save only its files")},
 		{name: "resize", effect: restored, run: resize, boots: true},
 		{name: "move", effect: restored, run: move},
 		{name: "reboot", effect: restored, run: reboot},
 		{name: "recovery point", effect: unchanged, run: saveRecoveryPoint},
-		{name: "recovery", effect: restored, run: recoverFromPowerLoss},
+		{name: "recovery", effect: restored, endsStreams: true, run: recoverFromPowerLoss},
 		{name: "daemon restart", effect: readopted, run: restartDaemon},
-		{name: "kill", effect: deleted, run: func(t *testing.T, s *subject) (*subject, error) {
+		{name: "kill", effect: deleted, endsStreams: true, run: func(t *testing.T, s *subject) (*subject, error) {
 			t.Helper()
 			return s, s.api.KillSandbox(t.Context(), s.ID)
 		}},
