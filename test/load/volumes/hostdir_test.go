@@ -1,15 +1,22 @@
 package volumes
 
 import (
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"testing"
+	"time"
 
+	"connectrpc.com/connect"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -52,4 +59,40 @@ func BenchmarkHostDirectory(b *testing.B) {
 			b.ReportMetric(took.median("host")/took.median(engine), from+"-"+engine+"/host")
 		}
 	}
+}
+
+// BenchmarkWatcher times a new file in a host directory, until the client of a watch in a sandbox gets its event.
+func BenchmarkWatcher(b *testing.B) {
+	dir := b.TempDir()
+	d := harness.Start(b, "--host-paths", dir)
+	conn := clientconn.New(d.APIURL, d.Key, d.ProxyURL)
+	b.Cleanup(conn.Close)
+	_, err := conn.API.CreateVolume(b.Context(), client.CreateVolumeRequest{Name: "data", HostPath: dir})
+	must(b, err)
+	s, err := conn.API.CreateSandbox(b.Context(), client.CreateSandboxRequest{TimeoutSeconds: 3600, Volumes: []client.VolumeMount{{Volume: "data", Path: "/data"}}})
+	must(b, err)
+	g, err := conn.Open(b.Context(), s, "root")
+	must(b, err)
+	ctx, call := connect.NewClientContext(b.Context())
+	call.RequestHeader().Set("X-Access-Token", s.AccessToken)
+	events, err := filesystemconnect.NewFilesystemClient(&http.Client{Timeout: time.Hour}, g.URL).WatchDir(ctx, &filesystem.WatchDirRequest{Path: "/data"})
+	must(b, err)
+	await := func(name string) {
+		for events.Receive() {
+			if events.Msg().GetFilesystem().GetName() == name {
+				return
+			}
+		}
+		b.Fatal(events.Err())
+	}
+	await("") // the watch has started
+	took := times{}
+	for n := 0; b.Loop(); n++ {
+		took.take("event", func() {
+			must(b, os.WriteFile(filepath.Join(dir, strconv.Itoa(n)), nil, 0o600))
+			await(strconv.Itoa(n))
+		})
+	}
+	b.ReportMetric(1000*took.median("event"), "p50-ms")
+	b.ReportMetric(1000*slices.Max(took["event"]), "max-ms")
 }
