@@ -2,9 +2,11 @@ package agent
 
 import (
 	"bytes"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -95,4 +97,36 @@ func TestGrantOfACheckpointCoversItsImage(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Any node can list the bucket, and a dedicated one could claim a digest as that of its own build.
+func TestBucketDoesNotRevealDigests(t *testing.T) {
+	b, m, other := newBucket(t), newTestHost(t), newTestHost(t)
+	m.bucket, other.bucket = b, b
+	n, to, w := withBase(m, other)
+	ctx, old, digest := t.Context(), n.compose(w.image, "old"), n.compose(w.image, "new")
+	keys := map[string][]byte{old: bytes.Repeat([]byte{1}, 32), digest: bytes.Repeat([]byte{2}, 32)}
+	for i, image := range []string{old, digest} {
+		m.server.grants.Store(image == digest)
+		id := strconv.Itoa(i)
+		_, err := n.save(n.create(on(image)), id, kindMemory)
+		m.check(err)
+		n.artifacts.Transfers.RequireGrants(image == digest) // the next report may come later
+		_, err = n.Store(ctx, &agentv1.StoreRequest{CheckpointId: id, Keys: keys})
+		m.check(err)
+	}
+	names, err := b.List(ctx, "")
+	m.check(err)
+	if all := strings.Join(names, " "); !strings.Contains(all, old[len("sha256:"):]) || strings.Contains(all, digest[len("sha256:"):]) {
+		t.Errorf("the bucket has %s; want the digest from before the upgrade only", all)
+	}
+	for i, image := range []string{old, digest} {
+		_, err = to.Fetch(ctx, &agentv1.FetchRequest{ImageDigest: image, TemplateId: template, Bucket: true, Keys: keys})
+		m.check(errors.Join(err, to.imageStore().Verify(ctx, image)))
+		_, err = to.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: strconv.Itoa(i), Bucket: true})
+		m.check(err)
+	}
+	if left, err := b.List(ctx, ""); err != nil || len(left) > 0 {
+		t.Errorf("the bucket has %v, %v", left, err)
+	}
 }

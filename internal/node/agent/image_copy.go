@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -10,7 +11,8 @@ import (
 
 // StoreImageCopy writes an image to the bucket, so that the node can evict it.
 func (a *Agent) StoreImageCopy(ctx context.Context, req *agentv1.StoreImageCopyRequest) (*agentv1.StoreImageCopyResponse, error) {
-	if err := a.artifacts.Transfers.StoreCopy(ctx, req.GetImageDigest(), req.GetBuildId(), req.GetKey()); err != nil {
+	name := cmp.Or(req.GetName(), wire.ImageCopy(req.GetImageDigest(), req.GetKey(), req.GetBuildId()))
+	if err := a.artifacts.Transfers.StoreCopy(ctx, req.GetImageDigest(), name, req.GetKey()); err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("store image %.80s: %w", req.GetImageDigest(), err))
 	}
 	return &agentv1.StoreImageCopyResponse{}, nil

@@ -11,13 +11,24 @@ import (
 )
 
 func TestImageCopy(t *testing.T) {
+	t.Run("by digest", func(t *testing.T) { testImageCopy(t, false) })
+	t.Run("by alias", func(t *testing.T) { testImageCopy(t, true) })
+}
+
+func testImageCopy(t *testing.T, hidden bool) {
+	t.Helper()
 	ctx, b, m, other := t.Context(), newBucket(t), newTestHost(t), newTestHost(t)
 	m.bucket, other.bucket = b, b
 	n, to, w := withBase(m, other)
 	digest, key := n.compose(w.image, "file"), []byte("key")
 	name, keys := wire.ImageCopy(digest, key, "build"), map[string][]byte{digest: key}
+	req := &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: "build", Key: key}
+	if hidden {
+		name = wire.HiddenImageCopy(digest, key, make([]byte, 32), "build")
+		req.Name = name
+	}
 	store := func() {
-		_, err := n.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: "build", Key: key})
+		_, err := n.StoreImageCopy(ctx, req)
 		m.check(err)
 	}
 	evicts := func() bool {

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // In the bucket, checkpoints/ID/ has head.json, and files/NAME with the frames of each file. images/HEX/ has image.json, rootfs.erofs, index,
@@ -31,19 +32,25 @@ const (
 
 func bucketSave(id, name string) string { return "checkpoints/" + id + "/" + name }
 
-func bucketImage(digest, name string) string {
-	return "images/" + strings.TrimPrefix(digest, "sha256:") + "/" + name
-}
-
 // bucketOrigin is the bucket as a source of artifacts.
 type bucketOrigin struct {
 	store Bucket
 	keys  map[string][]byte
 	// sealed is Sources.Sealed.
 	sealed bool
+	// aliased means that all nodes can find an image by its alias, so that it is stored under that.
+	aliased bool
 }
 
 func (b *bucketOrigin) String() string { return "the bucket" }
+
+// sharedImageDir returns the directory of an image that checkpoints share, by its alias or by its digest. Without a key it has no alias.
+func (b *bucketOrigin) sharedImageDir(digest string, alias bool) string {
+	if key := b.keys[digest]; alias && len(key) > 0 {
+		return "images/" + wire.ImageAlias(key) + "/"
+	}
+	return "images/" + strings.TrimPrefix(digest, "sha256:") + "/"
+}
 
 // document reads a small metadata file of a checkpoint or an image.
 func (b *bucketOrigin) document(ctx context.Context, of, name string, limit int) ([]byte, error) {
@@ -182,7 +189,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		}
 		defer release()
 	}
-	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys, sealed: len(keys[id]) > 0}
+	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys, sealed: len(keys[id]) > 0, aliased: t.access.required.Load()}
 	old, err := b.head(ctx, id)
 	switch {
 	case err == nil && old.Manifest.CreatedAt.Equal(held.Manifest.CreatedAt):
@@ -195,7 +202,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		return 0, err
 	}
 	digest := held.Manifest.ImageDigest
-	if err := t.cfg.Bucket.Put(ctx, bucketImage(digest, "uses/"+id), strings.NewReader(""), 0, nil); err != nil {
+	if err := t.cfg.Bucket.Put(ctx, b.sharedImageDir(digest, b.aliased)+"uses/"+id, strings.NewReader(""), 0, nil); err != nil {
 		return 0, err
 	}
 	moved, err = t.storeShared(ctx, b, held)

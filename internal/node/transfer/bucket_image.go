@@ -107,11 +107,12 @@ func (r *rangeReader) Close() error {
 
 // storeImage writes an image to the bucket, unless it exists.
 func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest string) (moved int64, err error) {
-	_, err = b.document(ctx, digest, bucketImage(digest, bucketRecord), image.MaxRecord)
+	dir := b.sharedImageDir(digest, b.aliased)
+	_, err = b.document(ctx, digest, dir+bucketRecord, image.MaxRecord)
 	if err == nil || !isNotFound(err) {
 		return 0, err
 	}
-	return t.putImage(ctx, b, digest, bucketImage(digest, ""))
+	return t.putImage(ctx, b, digest, dir)
 }
 
 // putImage writes an image's objects to a directory, its record last.

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"path"
 	"regexp"
 	"slices"
@@ -15,8 +16,8 @@ import (
 // checks for users and then deletes, so it could delete a last copy.
 const bucketCopies = "templates/"
 
-// copyName matches the result of wire.ImageCopy.
-var copyName = regexp.MustCompile(`^[0-9a-f]{64}/[0-9a-f]{16}/[\w-]{1,128}$`)
+// copyName matches the results of wire.ImageCopy and wire.HiddenImageCopy.
+var copyName = regexp.MustCompile(`^[0-9a-f]{64}/([0-9a-f]{16}|x[0-9a-f]{64})/[\w-]{1,128}$`)
 
 func (t *Transfers) checkCopy(name string) error {
 	if !copyName.MatchString(name) {
@@ -26,8 +27,7 @@ func (t *Transfers) checkCopy(name string) error {
 }
 
 // StoreCopy writes a build's copy of an image to the bucket, unless it is complete.
-func (t *Transfers) StoreCopy(ctx context.Context, digest, build string, key []byte) error {
-	name := wire.ImageCopy(digest, key, build)
+func (t *Transfers) StoreCopy(ctx context.Context, digest, name string, key []byte) error {
 	if complete, err := t.HasCopy(ctx, name); err != nil || complete {
 		return err
 	}
@@ -76,11 +76,21 @@ func (t *Transfers) RemoveCopy(ctx context.Context, name string) error {
 
 // imageDir returns the directory to read an image from: a complete copy, or else the one that checkpoints share.
 func (b *bucketOrigin) imageDir(ctx context.Context, digest string) (string, error) {
-	copies, err := listCopies(ctx, b.store, wire.ImageCopy(digest, b.keys[digest], ""))
-	for name, complete := range copies {
-		if complete {
-			return bucketCopies + name + "/", nil
+	key := b.keys[digest]
+	var errs []error
+	for _, prefix := range []string{wire.ImageAlias(key) + "/", wire.ImageCopy(digest, key, "")} {
+		copies, err := listCopies(ctx, b.store, prefix)
+		for name, complete := range copies {
+			if complete {
+				return bucketCopies + name + "/", nil
+			}
 		}
+		errs = append(errs, err)
 	}
-	return bucketImage(digest, ""), err
+	dir := b.sharedImageDir(digest, true)
+	found, err := b.store.List(ctx, dir+bucketRecord)
+	if len(found) == 0 {
+		dir = b.sharedImageDir(digest, false)
+	}
+	return dir, errors.Join(append(errs, err)...)
 }

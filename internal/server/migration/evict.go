@@ -215,8 +215,8 @@ func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest 
 	if !e.cluster.Nodes.Supplies(node, "", digest) { // other projects must not depend on its upload
 		return true, nil
 	}
-	key := e.cluster.CopyKeys(digest)[digest]
-	_, err = agent.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key})
+	key, name := e.cluster.CopyKeys(digest)[digest], e.cluster.ImageCopy(digest, build.id)
+	_, err = agent.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key, Name: name})
 	e.cluster.Nodes.InvalidateBucketImages()
 	if err != nil {
 		return false, wire.FromNode(node, err)
@@ -230,7 +230,7 @@ func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest 
 	}
 	req := e.cluster.Nodes.BeginEviction(node, digest, 0)
 	if req != nil {
-		req.BucketCopy = wire.ImageCopy(digest, key, build.id)
+		req.BucketCopy = name
 	}
 	return e.evictImage(ctx, node, req)
 }

@@ -19,6 +19,12 @@ import (
 // relistAfter is the maximum age of the listing of the bucket's images.
 const relistAfter = time.Hour
 
+// imageCopy is a build's copy of an image in the bucket.
+type imageCopy struct {
+	name, digest, build string
+	complete            bool
+}
+
 // imageSync plans a listing of the bucket's images if the last one is out of date, or has an image that no build uses.
 func (p *copyPlan) imageSync() {
 	if !p.limits.Bucket {
@@ -62,11 +68,10 @@ func (mg *Migrator) UnrecordedImages(ctx context.Context) ([]string, error) {
 }
 
 // imagesOf returns the images of some copies, and whether each has a complete one.
-func imagesOf(copies map[string]bool) map[string]bool {
+func imagesOf(copies []imageCopy) map[string]bool {
 	complete := map[string]bool{}
-	for name, ok := range copies {
-		digest, _ := wire.ParseImageCopy(name)
-		complete[digest] = complete[digest] || ok
+	for _, c := range copies {
+		complete[c.digest] = complete[c.digest] || c.complete
 	}
 	return complete
 }
@@ -83,7 +88,7 @@ func unusedImages(images map[string]bool, all []types.Template) map[string]bool 
 }
 
 // listBucket lists the copies through a random node that supports that, and records the listing.
-func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, map[string]bool, error) {
+func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, []imageCopy, error) {
 	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
 	trusted := slices.ContainsFunc(mg.cluster.Nodes.Schedulable(), func(id types.NodeID) bool { return len(mg.cluster.Nodes.RecordOf(id).Reach()) == 0 })
 	for _, i := range rand.Perm(len(nodes)) { //nolint:gosec // the order only avoids a faulty node
@@ -103,8 +108,8 @@ func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, map[string]bo
 	return "", nil, errdefs.Conflictf("no ready node can list the images in the bucket")
 }
 
-// listImageCopies returns this cluster's copies, and whether each is complete.
-func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (map[string]bool, error) {
+// listImageCopies returns this cluster's copies.
+func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (copies []imageCopy, err error) {
 	agent, err := mg.cluster.Agent(node)
 	if err != nil {
 		return nil, err
@@ -112,15 +117,16 @@ func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (map
 	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
 	defer cancel()
 	resp, err := agent.ListImageCopies(ctx, &agentv1.ListImageCopiesRequest{})
-	maps.DeleteFunc(resp.GetCopies(), func(name string, _ bool) bool {
-		digest, build := wire.ParseImageCopy(name)
-		return name != wire.ImageCopy(digest, mg.cluster.CopyKeys(digest)[digest], build)
-	})
-	return resp.GetCopies(), wire.FromNode(node, err)
+	for name, complete := range resp.GetCopies() {
+		if digest, build, ours := mg.cluster.ParseImageCopy(name); ours {
+			copies = append(copies, imageCopy{name: name, digest: digest, build: build, complete: complete})
+		}
+	}
+	return copies, wire.FromNode(node, err)
 }
 
 // removeObsolete reads the templates after the listing, so a copy's build is missing only if it was deleted.
-func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copies map[string]bool) error {
+func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copies []imageCopy) error {
 	if len(copies) == 0 || mg.cluster.MayDelete(ctx) != nil {
 		return nil //nolint:nilerr // the listing has succeeded
 	}
@@ -142,21 +148,21 @@ func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copie
 
 // obsoleteCopies returns the copies of deleted builds, except those that other builds with the same image depend on. An eviction relies
 // only on the copy of a build that exists, and build IDs are not reused. A deletion can therefore take effect at any later time.
-func obsoleteCopies(copies map[string]bool, all []types.Template) (names []string) {
+func obsoleteCopies(copies []imageCopy, all []types.Template) (names []string) {
 	builds, needed := map[string]bool{}, map[string]bool{}
 	for i := range all {
 		for _, b := range all[i].Builds {
 			builds[b.ID], needed[b.ImageDigest] = true, true
 		}
 	}
-	for name, complete := range copies {
-		if digest, build := wire.ParseImageCopy(name); complete && builds[build] {
-			delete(needed, digest)
+	for _, c := range copies {
+		if c.complete && builds[c.build] {
+			delete(needed, c.digest)
 		}
 	}
-	for name := range copies {
-		if digest, build := wire.ParseImageCopy(name); !builds[build] && !needed[digest] {
-			names = append(names, name)
+	for _, c := range copies {
+		if !builds[c.build] && !needed[c.digest] {
+			names = append(names, c.name)
 		}
 	}
 	return names

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -131,6 +132,29 @@ func TestImageReturnsFromBucket(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestNamesOfCopiesHideTheirDigests(t *testing.T) {
+	withBucketCluster(t, "after the upgrade", func(c *bucketCluster) {
+		c.Server.Cluster.ImageFormat.Store(types.ImageFormat)
+		c.fill()
+		c.want(false, 1)
+		for name := range c.Agents.ImageCopies() {
+			if slices.Contains(strings.Split(name, "/"), appImage[len("sha256:"):]) {
+				c.t.Errorf("the copy is named %s", name)
+			}
+		}
+		c.Agents.SetImageCopy(wire.HiddenImageCopy("sha256:fa99", []byte("its key"), make([]byte, 32), "its-build"), true)
+		c.restart()
+		c.want(false, 2)
+		c.check(c.place())
+		c.want(true, 2)
+		c.check(c.Templates.DeleteTemplate(c.t.Context(), "app"))
+		c.wait()
+		if left := c.Agents.ImageCopies(); len(left) != 1 {
+			c.t.Errorf("the bucket has %v; want the other cluster's copy", left)
+		}
+	})
 }
 
 // slowUpload is a node that calls during in each upload.

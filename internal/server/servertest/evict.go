@@ -61,7 +61,7 @@ func (a *Agents) SetImageCopy(name string, exists bool) {
 
 func (a *Agents) hasImageCopy(digest string, keys map[string][]byte) bool {
 	for name := range a.ImageCopies() {
-		if strings.HasPrefix(name, wire.ImageCopy(digest, keys[digest], "")) {
+		if strings.HasPrefix(name, wire.ImageCopy(digest, keys[digest], "")) || strings.HasPrefix(name, wire.ImageAlias(keys[digest])) {
 			return true
 		}
 	}
@@ -71,7 +71,7 @@ func (a *Agents) hasImageCopy(digest string, keys map[string][]byte) bool {
 // StoreImageCopy implements agent.v1.
 func (n *Node) StoreImageCopy(_ context.Context, req *agentv1.StoreImageCopyRequest) (*agentv1.StoreImageCopyResponse, error) {
 	return &agentv1.StoreImageCopyResponse{}, n.command("StoreImageCopy", req.GetImageDigest(), func() error {
-		n.moving.agents.SetImageCopy(wire.ImageCopy(req.GetImageDigest(), req.GetKey(), req.GetBuildId()), true)
+		n.moving.agents.SetImageCopy(req.GetName(), true)
 		return nil
 	})
 }

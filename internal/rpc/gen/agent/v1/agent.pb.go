@@ -9214,7 +9214,9 @@ type StoreImageCopyRequest struct {
 	// A build that has the image.
 	BuildId string `protobuf:"bytes,2,opt,name=build_id,json=buildId,proto3" json:"build_id,omitempty"`
 	// The image's encryption key.
-	Key           []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// The copy's name, if it is not HEX/KEY-ID/BUILD. Nodes before 0.5 ignore it.
+	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9268,6 +9270,13 @@ func (x *StoreImageCopyRequest) GetKey() []byte {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *StoreImageCopyRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
 }
 
 type StoreImageCopyResponse struct {
@@ -10501,11 +10510,12 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x12EvictImageResponse\x12\x18\n" +
 	"\aevicted\x18\x01 \x01(\bR\aevicted\x12\x19\n" +
 	"\blow_disk\x18\x02 \x01(\bR\alowDisk\x12\x14\n" +
-	"\x05tight\x18\x03 \x01(\bR\x05tight\"g\n" +
+	"\x05tight\x18\x03 \x01(\bR\x05tight\"{\n" +
 	"\x15StoreImageCopyRequest\x12!\n" +
 	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12\x19\n" +
 	"\bbuild_id\x18\x02 \x01(\tR\abuildId\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\x18\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\x18\n" +
 	"\x16StoreImageCopyResponse\"\x18\n" +
 	"\x16ListImageCopiesRequest\"\x9b\x01\n" +
 	"\x17ListImageCopiesResponse\x12E\n" +
