@@ -15,6 +15,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim/claimtest"
 )
 
 // composed makes a base and an image with two layers on it.
@@ -268,6 +270,23 @@ func TestCancelledPush(t *testing.T) {
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
 		t.Errorf("left in the directory: %v, %v", left, err)
+	}
+	assertNoLeftovers(t, s)
+}
+
+func TestPushIsAdmitted(t *testing.T) {
+	s := newStore(t, nil)
+	img, to := composed(t, s), serve(t, quietRegistry())+"/template:1"
+	refusing := diskclaim.With(t.Context(), &claimtest.Limit{})
+	if err := s.Push(refusing, pushRequest(img.Digest, to), nil); !errors.Is(err, errdefs.ErrExhausted) {
+		t.Errorf("first push: %v; want a refusal", err)
+	}
+	if err := s.Push(t.Context(), pushRequest(img.Digest, to), nil); err != nil {
+		t.Fatal(err)
+	}
+	// With cached digests, a layer is compressed during its upload.
+	if err := s.Push(refusing, pushRequest(img.Digest, serve(t, quietRegistry())+"/template:1"), nil); !errors.Is(err, errdefs.ErrExhausted) {
+		t.Errorf("push to another registry: %v; want a refusal", err)
 	}
 	assertNoLeftovers(t, s)
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/erofs"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 )
 
 const packBuffer = 1 << 20
@@ -148,7 +149,7 @@ func (l *pushLayer) packNow() (result blob, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	plain, packed := newCounter(), newCounter()
-	z := gzip.NewWriter(io.MultiWriter(packed, f))
+	z := gzip.NewWriter(io.MultiWriter(packed, diskclaim.Writer(l.ctx, f)))
 	even := bufio.NewWriterSize(io.MultiWriter(plain, z), packBuffer) // fixed write sizes keep the output deterministic
 	if err := l.write(even); err != nil {
 		return blob{}, err

@@ -210,9 +210,6 @@ func (b *Builder) startBuild(bd *build, first *lane, owner, input string, work f
 	return err
 }
 
-// pushOwner is the owner of all pushes, which have no project.
-const pushOwner = "(push)"
-
 // CancelBuild cancels a build in progress and waits for its cleanup.
 func (b *Builder) CancelBuild(ctx context.Context, req *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error) {
 	bd, err := b.get(req.GetBuildId())
