@@ -96,7 +96,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
 		HostPaths: cfg.HostPaths, DataDir: cfg.DataDir, Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
-		Charge: rg.chargeNamed,
+		Growable: cfg.GrowableBytes, Charge: rg.chargeNamed,
 	})
 	a.guests = &guests{
 		used:     cputime.NewMeter(),

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -13,9 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
-
-// entryBytes is the space that an empty file or directory is charged.
-const entryBytes = 4 << 10
 
 // chargeOwner returns a context whose writes are admitted for a volume's project.
 func (k *Manager) chargeOwner(ctx context.Context, id types.VolumeID) (inner context.Context, done func()) {
@@ -27,10 +25,15 @@ func (k *Manager) chargeOwner(ctx context.Context, id types.VolumeID) (inner con
 	return k.cfg.Charge(ctx, project)
 }
 
-// onNodeDisk reports whether a path takes space from the node. The files of a volume with a size or on a storage server do not.
+// onNodeDisk reports whether a path takes space from the node: in its file system, or in the one that its storage image grows into. The
+// files of a volume with a size or on a storage server do not.
 func (k *Manager) onNodeDisk(path string) bool {
-	var own, other unix.Stat_t
-	return unix.Stat(k.cfg.Dir, &own) == nil && unix.Stat(path, &other) == nil && own.Dev == other.Dev
+	return sameFileSystem(k.cfg.Dir, path) || k.cfg.Growable != nil && sameFileSystem(k.cfg.DataDir, path) && k.cfg.Growable() > 0
+}
+
+func sameFileSystem(a, b string) bool {
+	var one, other unix.Stat_t
+	return unix.Stat(a, &one) == nil && unix.Stat(b, &other) == nil && one.Dev == other.Dev
 }
 
 // admitted runs a file request, and stops an upload that would use the node's reserve.
@@ -41,7 +44,7 @@ func (k *Manager) admitted(id types.VolumeID, q *request, do func(*request) erro
 	ctx, done := k.chargeOwner(q.r.Context(), id)
 	defer done()
 	body := &chargedBody{ReadCloser: q.r.Body, claim: diskclaim.From(ctx)}
-	if err := body.claim.Use(entryBytes); err != nil {
+	if err := body.claim.Use(diskclaim.EntryBytes); err != nil {
 		return err
 	}
 	q.r.Body = body
@@ -95,7 +98,7 @@ func (k *Manager) admitClone(ctx context.Context, from types.VolumeID, source, t
 	if !k.onNodeDisk(target) {
 		return 0, nil
 	}
-	if !k.onNodeDisk(source) || sparse.ProbeReflink(k.cfg.Dir, stagingPrefix) != nil {
+	if !sameFileSystem(source, target) || sparse.ProbeReflink(filepath.Dir(target), stagingPrefix) != nil {
 		if bytes, err = k.measure(ctx, from); err != nil {
 			return 0, err
 		}

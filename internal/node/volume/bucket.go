@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -86,6 +87,9 @@ func (c *bucketDriver) fill(ctx context.Context, id types.VolumeID, mark string)
 	files, err := c.open(ctx, id)
 	if err != nil {
 		return time.Time{}, err
+	}
+	if !c.manager.onNodeDisk(files) {
+		ctx = diskclaim.Without(ctx)
 	}
 	last, err := c.manager.repository(id, c.spec).Restore(ctx, files, filepath.Dir(files))
 	return last.Time, err

@@ -48,6 +48,8 @@ type Config struct {
 	Free func(dir string) (int64, error)
 	// Grow, if set, enlarges a directory's file system before a volume is allocated there.
 	Grow func(dir string, bytes int64)
+	// Growable, if set, returns by how many bytes Dir's file system can still grow. It takes them from DataDir's.
+	Growable func() int64
 	// Charge returns a context whose writes are admitted for a project, until done is called. Default: all are admitted.
 	Charge func(ctx context.Context, project string) (inner context.Context, done func())
 	Log    *slog.Logger
@@ -126,6 +128,8 @@ func (k *Manager) unknown(id types.VolumeID) error {
 
 // PutVolume implements agent.v1.
 func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) (*agentv1.PutVolumeResponse, error) {
+	ctx, done := k.cfg.Charge(ctx, req.GetVolume().GetProject())
+	defer done()
 	if req.GetRecover() {
 		at, err := k.recover(ctx, req.GetVolume())
 		if err != nil {
@@ -134,8 +138,6 @@ func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) 
 		k.writeLabel(ctx, req.GetVolume())
 		return &agentv1.PutVolumeResponse{CopiedAt: timestamppb.New(at)}, nil
 	}
-	ctx, done := k.cfg.Charge(ctx, req.GetVolume().GetProject())
-	defer done()
 	err := k.put(ctx, req.GetVolume(), req.GetMade())
 	if err == nil && req.GetCopyOf() != "" {
 		err = k.copyFiles(ctx, types.VolumeID(req.GetCopyOf()), req.GetVolume())

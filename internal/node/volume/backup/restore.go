@@ -13,10 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 )
 
 // Restore claims the directory, which fences lower generations, and restores the last backup into the empty directory dir. Errors:
-// ErrNotFound if there is no backup, ErrConflict if a higher generation has claimed it.
+// ErrNotFound if there is no backup, ErrConflict if a higher generation has claimed it. The context's diskclaim admits the writes.
 func (v *Repository) Restore(ctx context.Context, dir, state string) (Info, error) {
 	if err := v.Claim(ctx); err != nil {
 		return Info{}, err
@@ -52,7 +53,7 @@ func (v *Repository) fetchTree(ctx context.Context, name, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, body)
+	_, err = io.Copy(diskclaim.Writer(ctx, f), body)
 	return errors.Join(err, f.Close())
 }
 
@@ -117,6 +118,9 @@ func (r *restorer) leave(path string) error {
 }
 
 func (r *restorer) put(ctx context.Context, e *entry) error {
+	if err := diskclaim.From(ctx).Use(diskclaim.EntryBytes); err != nil {
+		return err
+	}
 	name := string(e.Path)
 	switch {
 	case e.Mode&syscall.S_IFMT == syscall.S_IFLNK:
@@ -184,11 +188,17 @@ func (r *restorer) file(ctx context.Context, e *entry) error {
 }
 
 func (r *restorer) contents(ctx context.Context, f *os.File, e *entry) error {
+	if err := f.Truncate(e.Size); err != nil { // first, because XFS reserves up to twice the size of a file that writes extend
+		return err
+	}
 	at := int64(0)
 	for i := range e.Chunks {
 		p := &e.Chunks[i]
 		if p.Pack != "" {
 			data, err := r.from.read(ctx, p)
+			if err == nil {
+				err = diskclaim.From(ctx).Use(p.Size)
+			}
 			if err != nil {
 				return err
 			}
