@@ -36,7 +36,7 @@ const (
 // Import is a checkpoint download. Its data survives an interruption or a restart, so that the next import of the same checkpoint resumes
 // it. It is not safe for concurrent use.
 type Import struct {
-	// Reserve, if set, admits the bytes that Begin expects.
+	// Reserve, if set, admits the bytes that are missing, once the header is known.
 	Reserve func(bytes int64) error
 
 	store *Store
@@ -44,7 +44,9 @@ type Import struct {
 	head  *Head // nil until Begin, unless an earlier import left one
 	at    *part // the next file
 	done  bool
-	sums  Checksums // of the complete files that were read
+	// admitted means that the missing bytes have been admitted.
+	admitted bool
+	sums     Checksums // of the complete files that were read
 
 	// Each complete file is synced once, in the background.
 	flushing sync.WaitGroup
@@ -125,12 +127,7 @@ func (im *Import) Begin(head *Head) error {
 		im.head = head
 		return nil
 	}
-	need := head.Manifest.Bytes - im.linkShared(&head.Manifest)
-	err := im.store.CheckSpace("checkpoint "+im.id, need)
-	if err == nil && im.Reserve != nil {
-		err = im.Reserve(need)
-	}
-	if err != nil {
+	if err := im.admit(head.Manifest.Bytes - im.linkShared(&head.Manifest)); err != nil {
 		return err
 	}
 	raw, err := json.Marshal(head)
@@ -141,6 +138,29 @@ func (im *Import) Begin(head *Head) error {
 		return fmt.Errorf("get checkpoint %s: %w", im.id, classifyError(err))
 	}
 	im.head = head
+	return nil
+}
+
+// admit checks and reserves the space for the bytes that are missing.
+func (im *Import) admit(bytes int64) error {
+	err := im.store.CheckSpace("checkpoint "+im.id, bytes)
+	if err == nil && im.Reserve != nil {
+		err = im.Reserve(bytes)
+	}
+	im.admitted = err == nil
+	return err
+}
+
+// admitRest admits a resumed import, unless it lacks nothing.
+func (im *Import) admitRest() error {
+	if im.admitted {
+		return nil
+	}
+	_, complete, _ := measure(filepath.Join(im.path(), stateDir)) // after an error, nothing counts as received
+	_, begun, _ := measure(filepath.Join(im.path(), partDir))
+	if missing := im.head.Manifest.Bytes - complete - begun; missing > 0 {
+		return im.admit(missing)
+	}
 	return nil
 }
 
@@ -180,6 +200,9 @@ func (im *Import) Next(ctx context.Context) (pos Position, more bool, err error)
 			continue
 		}
 		if err == nil {
+			if err := im.admitRest(); err != nil {
+				return Position{}, false, err
+			}
 			im.at, err = im.openPart(ctx, name)
 		}
 		if err != nil {
