@@ -133,13 +133,17 @@ func (t *Transfers) Run(ctx context.Context) {
 	}
 }
 
-// once runs a transfer, or joins the same one in flight. It returns the bytes transferred for this call.
+// once runs a transfer, or joins the same one in flight. It returns the bytes transferred for this call. A transfer takes its space
+// from the claim of the caller that started it. If it gets none, the other callers start it again with their own.
 func (t *Transfers) once(ctx context.Context, what string, move func(context.Context) (int64, error)) (int64, error) {
-	moved, first, err := t.inFlight.Do(ctx, what, move)
-	if !first {
-		moved = 0
+	for {
+		switch moved, first, err := t.inFlight.Do(ctx, what, move); {
+		case first:
+			return moved, err
+		case !isDiskFull(err) || ctx.Err() != nil:
+			return 0, err
+		}
 	}
-	return moved, err
 }
 
 // Checkpoint fetches a checkpoint and its image, and returns the bytes transferred, which is 0 if the node had both. replica marks it as a
