@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/fake"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
@@ -98,6 +99,9 @@ func (f *fakeImages) Prune(ctx context.Context, inUse []string) error {
 func (f *fakeImages) Push(ctx context.Context, r image.PushRequest, _ func(image.Progress)) error {
 	if f.slowPush {
 		<-ctx.Done()
+	}
+	if err := diskclaim.From(ctx).Use(mib); err != nil {
+		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

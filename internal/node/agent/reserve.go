@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/saveplan"
@@ -42,7 +43,6 @@ func (rg *registry) openLedgers() {
 	})
 }
 
-// explain names no project, because the requests of several can share one download.
 func explain(r pressure.Refusal) string {
 	text := fmt.Sprintf("it has %d MiB free and reserves %d MiB", max(0, r.Free)>>20, r.Floor>>20)
 	if r.Need>>20 > 0 {
@@ -140,8 +140,8 @@ func (gs *guests) admitPause(in *instance, kind types.CheckpointKind, cause type
 
 // admitRestore reserves the space and the memory for a guest that starts from a checkpoint, until done is called. The figures are upper
 // limits, so they do not apply to a project that has the node to itself.
-func (rg *registry) admitRestore(p types.Project, checkpoint string, resumes bool) (done func(), err error) {
-	m, missing := rg.saves.Get(checkpoint)
+func (rg *registry) admitRestore(p types.Project, id string, resumes bool) (done func(), err error) {
+	m, missing := rg.saves.Get(id)
 	if missing != nil || !rg.diskLedger.Shared() {
 		return func() {}, nil //nolint:nilerr // the restore reports a missing checkpoint
 	}
@@ -164,4 +164,24 @@ func (rg *registry) admitResume(in *instance, r journal.Record) (done func(), er
 		return func() {}, nil
 	}
 	return rg.admitRestore(r.Project, r.Checkpoint, !in.isResident())
+}
+
+// admitRollback is admitRestore for a rollback. A running sandbox needs only what the checkpoint has more than its guest, so it can roll
+// back to end a shortage.
+func (gs *guests) admitRollback(in *instance, m *checkpoint.Manifest) (done func(), err error) {
+	r := in.record()
+	if r.State != types.StateRunning || !gs.diskLedger.Shared() {
+		return gs.admitRestore(r.Project, m.ID, true)
+	}
+	f, disk, memory := gs.footprint(in.id), gs.diskLedger.Claim(r.Project), gs.memoryLedger.Claim(r.Project)
+	if more := m.Bytes - m.MemoryBytes - f.DiskBytes; more > 0 {
+		err = disk.Reserve(gs.copySize(more))
+	}
+	if more := m.MemoryBytes - f.MemoryBytes; err == nil && more > 0 {
+		err = memory.Reserve(more - gs.evictable.Load())
+	}
+	if m.Engine.UsesSentry() { // as in admitRestore
+		_ = memory.Reserve(0)
+	}
+	return func() { disk.Done(); memory.Done() }, err
 }

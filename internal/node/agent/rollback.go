@@ -56,18 +56,23 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 	case m.Kind == types.CheckpointMemory && m.Resources != in.record().Resources:
 		return errdefs.Conflictf("the snapshot has memory, and the sandbox was resized since, from %s: create a new sandbox from the snapshot", sizeText(m.Resources))
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), in.saveTimeout(sv.cfg.PauseTimeout))
-	defer cancel()
+	replace := sv.rollbackPaused
 	switch r := in.record(); {
 	case r.State == types.StateRunning && in.alive():
-		return sv.rollbackRunning(ctx, in, from)
-	case r.State == types.StatePaused && r.Guarded && !permitted:
-		return errGuarded(&r)
-	case r.State == types.StatePaused:
-		return sv.rollbackPaused(ctx, in, from)
-	default:
+		replace = sv.rollbackRunning
+	case r.State != types.StatePaused:
 		return in.stateError(&r)
+	case r.Guarded && !permitted:
+		return errGuarded(&r)
 	}
+	admitted, err := sv.guests.admitRollback(in, &from.Manifest)
+	defer admitted()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), in.saveTimeout(sv.cfg.PauseTimeout))
+	defer cancel()
+	return replace(ctx, in, from)
 }
 
 // rollbackRunning rolls back a running sandbox. After an error before the journal records the rollback, the guest keeps running. Once it is
