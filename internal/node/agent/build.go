@@ -36,10 +36,6 @@ func (h buildHost) Go(work func(context.Context)) bool {
 	})
 }
 
-func (h buildHost) Charge(ctx context.Context, p types.Project) (inner context.Context, done func()) {
-	return h.chargeTo(ctx, p)
-}
-
 func (h buildHost) Released() { h.wakeReconciler() }
 
 // Built records a template's new image, and marks the warm pools of its earlier images as stale.

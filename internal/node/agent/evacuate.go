@@ -30,6 +30,7 @@ type vms interface {
 	// Interrupt shuts down the running VMs by the deadline of ctx, and returns them. They start again with the next process, or with Continue.
 	Interrupt(ctx context.Context) []types.VMID
 	Continue()
+	vmDisks
 }
 
 // evacuator saves the node's sandboxes and VMs before its host shuts down or disappears.

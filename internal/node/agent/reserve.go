@@ -60,6 +60,11 @@ func (rg *registry) chargeTo(ctx context.Context, p types.Project) (inner contex
 	return diskclaim.With(ctx, claim), claim.Done
 }
 
+// Charge is chargeTo for builds and VMs.
+func (a *Agent) Charge(ctx context.Context, p types.Project) (inner context.Context, done func()) {
+	return a.chargeTo(ctx, p)
+}
+
 // chargeNamed is chargeTo for a project's name.
 func (rg *registry) chargeNamed(ctx context.Context, name string) (inner context.Context, done func()) {
 	return rg.chargeTo(ctx, projectNamed(name))

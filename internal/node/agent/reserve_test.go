@@ -7,12 +7,14 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -103,4 +105,44 @@ func TestRefusalSparesOthersThatWaitForTheDownload(t *testing.T) {
 			})
 		})
 	}
+}
+
+// fakeVM is the only VM of a node. It belongs to the project greedy.
+type fakeVM struct {
+	mib    atomic.Int64
+	frozen atomic.Bool
+}
+
+func (*fakeVM) Interrupt(context.Context) []types.VMID { return nil }
+
+func (*fakeVM) Continue() {}
+
+func (v *fakeVM) DiskUsage() []pressure.Usage {
+	return []pressure.Usage{{ID: "vm", Project: "greedy", Guest: 1, Bytes: v.mib.Load() << 20}}
+}
+
+func (v *fakeVM) Freeze(id types.VMID) { v.frozen.CompareAndSwap(false, id == "vm") }
+
+func (v *fakeVM) Thaw() { v.frozen.Store(false) }
+
+func TestShortageStopsAGrowingVM(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		l, vm := m.withReserve(), &fakeVM{}
+		m.vms = vm
+		n := m.boot()
+		neighbor, own := n.create(), n.create(ownedBy("greedy"))
+		elapse(6 * time.Second)
+		vm.mib.Store(1100)
+		l.disk.Add(-1100)
+		l.consume(m, neighbor, 100, 10)
+		if !vm.frozen.Load() || m.host.Frozen(neighbor) {
+			m.t.Errorf("the VM is frozen: %t; the neighbor is %q", vm.frozen.Load(), n.state(neighbor))
+		}
+		_, err := n.save(own, "snap-1", kindMemory)
+		m.wantRefusal("snapshot in the VM's project", err, "reserved-disk")
+		l.disk.Store(2000)
+		if elapse(2 * time.Second); vm.frozen.Load() {
+			m.t.Error("the VM is still frozen")
+		}
+	})
 }

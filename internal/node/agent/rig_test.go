@@ -81,6 +81,7 @@ type testHost struct {
 	// engine and saves may wrap the engine and the checkpoint store.
 	engine  func(engine.Engine) engine.Engine
 	network func(*fakeNet) network
+	vms     vms
 	// files may have images with contents; peers and bucket are where artifacts come from.
 	files    func(*fakeImages) images
 	peers    transfer.Peers
@@ -158,7 +159,7 @@ func (m *testHost) load() *node {
 	a, err := New(m.cfg, Deps{
 		Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
 		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(store), Server: m.server,
-		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries,
+		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries, VMs: m.vms,
 	})
 	if err != nil {
 		m.t.Fatal(err)

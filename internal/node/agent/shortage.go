@@ -37,6 +37,14 @@ type meteredFreezer interface {
 	engine.Meter
 }
 
+// vmDisks measures the disks of VMs, and stops their growth. A VM's ID takes the place of a sandbox's.
+type vmDisks interface {
+	DiskUsage() []pressure.Usage
+	// Freeze pauses a VM until Thaw. Both return immediately, and ignore a VM that is missing or busy.
+	Freeze(id types.VMID)
+	Thaw()
+}
+
 // shortage is the state of watchShortage. Only its goroutine uses the fields, except busy.
 type shortage struct {
 	*Agent
@@ -84,7 +92,9 @@ func (s *shortage) stopCauses(ctx context.Context, disk, memory pressure.Level, 
 	}
 	onDisk, inMemory := s.measure()
 	for _, u := range onDisk.causes(&s.disk, s.diskLedger, disk, at) {
-		s.stop(ctx, u, types.CauseLowDisk, reasonLowDisk)
+		if s.stop(ctx, u, types.CauseLowDisk, reasonLowDisk); s.evacuator.vms != nil {
+			s.evacuator.vms.Freeze(types.VMID(u.ID)) // it ignores sandboxes
+		}
 	}
 	for _, u := range inMemory.causes(&s.memory, s.memoryLedger, memory, at) {
 		s.stop(ctx, u, types.CauseLowMemory, types.ReasonLowMemory)
@@ -196,6 +206,9 @@ func (gs *guests) stayFrozen(ctx context.Context, in *instance) {
 
 // relieve lets sandboxes continue once their shortage is over, and frees memory for those that are frozen.
 func (s *shortage) relieve(disk, memory pressure.Level, at time.Time) {
+	if s.evacuator.vms != nil && disk.Recovered() {
+		s.evacuator.vms.Thaw()
+	}
 	starved := false
 	var waiting []journal.Record
 	for _, in := range s.instances() {

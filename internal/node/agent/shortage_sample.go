@@ -21,7 +21,7 @@ func (c *consumers) add(p types.Project, more pressure.Holding) {
 	c.projects[p] = pressure.Holding{Bytes: h.Bytes + more.Bytes, Written: h.Written + more.Written, Unmeasured: h.Unmeasured + more.Unmeasured}
 }
 
-// measure samples the guests and the checkpoints.
+// measure samples the guests, the checkpoints and the disks of VMs.
 func (s *shortage) measure() (disk, memory consumers) {
 	disk.projects, memory.projects = map[types.Project]pressure.Holding{}, map[types.Project]pressure.Holding{}
 	before, evictable := s.footprints, int64(0)
@@ -52,6 +52,12 @@ func (s *shortage) measure() (disk, memory consumers) {
 	for _, m := range s.saves.List() {
 		if m.Project != "" {
 			disk.add(types.ParseProject(m.Project), pressure.Holding{Bytes: m.Bytes})
+		}
+	}
+	if s.evacuator.vms != nil {
+		for _, u := range s.evacuator.vms.DiskUsage() {
+			disk.sandboxes = append(disk.sandboxes, u)
+			disk.add(u.Project, pressure.Holding{Bytes: u.Bytes})
 		}
 	}
 	return disk, memory

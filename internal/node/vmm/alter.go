@@ -107,6 +107,9 @@ func (ms *Manager) Snapshot(ctx context.Context, id types.VMID, name string) (In
 		if len(rec.Snapshots) >= maxSnapshots {
 			return errdefs.Exhaustedf("VM %s has reached the limit of %d snapshots: remove one first", rec.Name, maxSnapshots)
 		}
+		if err := m.checkSpace(ctx, rec); err != nil {
+			return err
+		}
 		held := types.Resources{DiskBytes: rec.DiskBytes}
 		if err := m.cfg.Capacity.Claim(ctx, "a snapshot of VM "+rec.Name, held); err != nil {
 			return err

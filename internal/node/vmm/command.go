@@ -45,6 +45,10 @@ func (m *instance) command(ctx context.Context, action types.VMAction, grace tim
 	switch {
 	case rec.Moving && (r != nil || action != types.VMStop):
 		return errMoving(&rec)
+	case rec.frozen() && (action == types.VMResume || action == types.VMReset || action == types.VMStart):
+		return errFrozen(&rec)
+	case rec.frozen() && action == types.VMPause: // so that it stays paused after the shortage
+		return m.control(ctx, r, &rec, action)
 	case action == types.VMStart && r == nil:
 		return m.start(ctx)
 	case action == types.VMStart && state == types.VMRunning, action == types.VMStop && r == nil, action == types.VMPause && state == types.VMPaused,

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 	"github.com/cloister-dev/cloister/internal/node/vmm/cloudinit"
 	"github.com/cloister-dev/cloister/internal/rpc/vmstream"
@@ -73,8 +74,16 @@ func filesOf(rec *record, runs bool) []string {
 // ExportOptions holds the options of Export.
 type ExportOptions struct{ Leave, Running bool }
 
+// exported is the record in a stream.
+type exported struct {
+	record
+
+	// UsedBytes is the space that the VM's files take on their source. Nodes before 0.5 omit it.
+	UsedBytes int64 `json:"used_bytes,omitempty"`
+}
+
 func (m *instance) exportAll(ctx context.Context, rec *record, files []string, out io.Writer) error {
-	raw, err := json.Marshal(rec)
+	raw, err := json.Marshal(exported{record: *rec, UsedBytes: m.usedBytes()})
 	if err != nil {
 		return err
 	}
@@ -148,8 +157,8 @@ func (ms *Manager) Settle(ctx context.Context, id types.VMID) (Info, error) {
 	return m.info(), nil
 }
 
-// Import creates a VM from the output of Export. The node must have its image. Errors: those of Put, and ErrConflict if the VM already
-// exists here.
+// Import creates a VM from the output of Export. The node must have its image. The context's diskclaim admits its files. Errors: those of
+// Put, and ErrConflict if the VM already exists here.
 func (ms *Manager) Import(ctx context.Context, c *types.VMCopy, from io.Reader) (Info, error) {
 	return ms.admit(ctx, c, from, nil)
 }
@@ -186,7 +195,7 @@ func (m *instance) receive(ctx context.Context, c *types.VMCopy, from *tar.Reade
 	if err := m.requireImages(&c.VM); err != nil {
 		return err
 	}
-	was := &record{}
+	was := &exported{}
 	head, err := from.Next()
 	if err != nil || head.Name != recordFile {
 		return fmt.Errorf("the stream does not start with a VM record: %w", err)
@@ -199,6 +208,9 @@ func (m *instance) receive(ctx context.Context, c *types.VMCopy, from *tar.Reade
 	}
 	rec, _ := m.current()
 	rec.MachineType, rec.CPU, rec.Snapshots, rec.Seeded, rec.AgentToken = was.MachineType, was.CPU, was.Snapshots, was.Seeded, was.AgentToken
+	if err := diskclaim.From(ctx).Reserve(was.UsedBytes); err != nil {
+		return err
+	}
 	held := heldDisk(&rec)
 	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, held); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"sync"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
@@ -21,7 +22,9 @@ func (ms *Manager) Flatten(ctx context.Context, id types.VMID, asImage bool, rea
 		format, copies = types.DiskRaw, 2
 	}
 	var held types.Resources
+	written := func() {}
 	defer func() {
+		written()
 		err = errors.Join(err, f.Close(), os.Remove(f.Name()), ms.cfg.Capacity.Adjust(context.WithoutCancel(ctx), types.Resources{}.Sub(held)))
 	}()
 	_, err = ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
@@ -29,15 +32,21 @@ func (ms *Manager) Flatten(ctx context.Context, id types.VMID, asImage bool, rea
 			return err
 		}
 		held.DiskBytes = copies * rec.DiskBytes
+		done, err := m.admitCopies(ctx, rec, copies)
+		if err != nil {
+			return err
+		}
+		written = sync.OnceFunc(done)
 		return m.flattenTo(ctx, rec, f, format)
 	})
 	if err != nil {
 		return err
 	}
+	send := func(f *os.File) error { written(); return read(f) }
 	if asImage {
-		return ms.generalize(ctx, id, f, read)
+		return ms.generalize(ctx, id, f, send)
 	}
-	return read(f)
+	return send(f)
 }
 
 func (m *instance) flattenTo(ctx context.Context, rec *record, to *os.File, format types.DiskFormat) error {

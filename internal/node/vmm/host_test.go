@@ -22,6 +22,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim/claimtest"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
 )
@@ -40,6 +42,8 @@ type host struct {
 	policy atomic.Pointer[guestnet.Policy] // the latest of any VM
 
 	dir string
+	// space admits the work of all projects.
+	space claimtest.Limit
 
 	mu           sync.Mutex
 	held         types.Resources
@@ -55,12 +59,18 @@ func newHost(t *testing.T) *host {
 		}
 		t.Skip("VMs need root")
 	}
-	return &host{dir: t.TempDir(), pids: map[string]int{}, maxResources: types.Resources{MilliCPU: 4000, MemoryBytes: 1 << 30, DiskBytes: 10 << 30}}
+	h := &host{dir: t.TempDir(), pids: map[string]int{}, maxResources: types.Resources{MilliCPU: 4000, MemoryBytes: 1 << 30, DiskBytes: 10 << 30}}
+	h.space.Left.Store(1 << 40)
+	return h
+}
+
+func (h *host) charge(ctx context.Context, _ types.Project) (inner context.Context, done func()) {
+	return diskclaim.With(ctx, &h.space), func() {}
 }
 
 func (h *host) open(t *testing.T) *vmm.Manager {
 	t.Helper()
-	ms, err := vmm.New(t.Context(), vmm.Config{Dir: h.dir, Node: "aaaaaa", Cgroups: h, Networks: h, Capacity: h, Agent: func() ([]byte, error) { return []byte("agent"), nil }, Logger: slog.New(slog.DiscardHandler)})
+	ms, err := vmm.New(t.Context(), vmm.Config{Dir: h.dir, Node: "aaaaaa", Cgroups: h, Networks: h, Capacity: h, Charge: h.charge, Agent: func() ([]byte, error) { return []byte("agent"), nil }, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
@@ -38,8 +39,8 @@ func (ms *Manager) HasImage(digest string) bool {
 	return IsDigest(digest) && err == nil
 }
 
-// PutImage stores a base image. It returns ErrInvalid if the contents do not match the digest.
-func (ms *Manager) PutImage(_ context.Context, digest string, from io.Reader) error {
+// PutImage stores a base image. It returns ErrInvalid if the contents do not match the digest. The context's diskclaim admits it.
+func (ms *Manager) PutImage(ctx context.Context, digest string, from io.Reader) error {
 	if !IsDigest(digest) {
 		return errdefs.Invalidf("image %.80q: expected sha256: and 64 hex digits", digest)
 	}
@@ -52,7 +53,7 @@ func (ms *Manager) PutImage(_ context.Context, digest string, from io.Reader) er
 	}
 	defer func() { _ = os.Remove(f.Name()) }() // already renamed on success
 	hash := sha256.New()
-	_, err = io.Copy(io.MultiWriter(f, hash), from)
+	_, err = io.Copy(io.MultiWriter(diskclaim.Writer(ctx, f), hash), from)
 	if err == nil {
 		err = f.Chmod(0o444)
 	}

@@ -130,6 +130,9 @@ func (m *instance) create(ctx context.Context, first *types.FirstBoot) error {
 	if err := m.requireImages(&rec.VM); err != nil {
 		return err
 	}
+	if err := m.checkSpace(ctx, &rec); err != nil {
+		return err
+	}
 	held := types.Resources{DiskBytes: rec.DiskBytes}
 	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, held); err != nil {
 		return err

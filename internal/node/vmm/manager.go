@@ -60,6 +60,8 @@ type Config struct {
 	MemoryOvercommit float64
 	// MayEmulate returns an error if no VM may start without KVM. It may be nil.
 	MayEmulate func() error
+	// Charge returns a context whose writes are admitted for a project, until done is called. Default: all are admitted.
+	Charge func(ctx context.Context, p types.Project) (inner context.Context, done func())
 	// Agent returns the guest agent's binary.
 	Agent  func() ([]byte, error)
 	Logger *slog.Logger

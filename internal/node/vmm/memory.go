@@ -1,6 +1,7 @@
 package vmm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ func (m *instance) restoresMemory() bool { return m.arriving != nil || m.hasMemo
 
 // hibernate saves a VM's memory and stops it. On failure the VM keeps running. The caller holds opLock.
 func (m *instance) hibernate(ctx context.Context, r *qemuProcess, rec *record) error {
-	if err := checkRuns(rec, r); err != nil {
+	if err := cmp.Or(m.thaw(ctx, r, rec, resumedForMove), checkRuns(rec, r)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)

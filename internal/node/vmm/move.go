@@ -1,6 +1,7 @@
 package vmm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/vmm/migrate"
 	"github.com/cloister-dev/cloister/internal/rpc/vmstream"
 )
+
+const resumedForMove = "it was resumed for a move"
 
 // Depart live-migrates a running VM to Arrive on another node. The VM runs until the target has nearly all of its state, and then stays
 // paused until Settle or Remove. After an error it keeps running, so the target may own it only if Depart succeeds. Errors: ErrNotFound,
@@ -27,7 +30,7 @@ func (ms *Manager) Depart(ctx context.Context, id types.VMID, to vmstream.Stream
 	}
 	defer release()
 	rec, r := m.current()
-	if err := checkRuns(&rec, r); err != nil {
+	if err := cmp.Or(m.thaw(ctx, r, &rec, resumedForMove), checkRuns(&rec, r)); err != nil {
 		return err
 	}
 	if err := m.exportAll(ctx, &rec, filesOf(&rec, true), to.Files); err != nil {

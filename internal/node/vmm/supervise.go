@@ -128,6 +128,9 @@ func (m *instance) observe(ctx context.Context, r *qemuProcess) error {
 			return nil
 		}
 	case "paused", "prelaunch", "finish-migrate", "postmigrate":
+		if rec.frozen() {
+			return nil
+		}
 		next = types.VMStatus{State: types.VMPaused, Reason: "its vCPUs are paused"}
 	case "io-error":
 		next = types.VMStatus{State: types.VMPaused, Reason: "its disk cannot be written"}

@@ -253,7 +253,7 @@ func (vs *Manager) createAt(ctx context.Context, node types.NodeID, v *types.VM,
 	}
 	defer disk.Release(nil)
 	defer running.Release(nil)
-	if err := vs.client.sendImages(ctx, node, v); err != nil {
+	if err := vs.client.sendImages(ctx, node, v, true); err != nil {
 		return err
 	}
 	at := *v

@@ -39,11 +39,11 @@ func (vs *Manager) PlanMove(v *types.VM) (types.NodeID, error) {
 	return "", err
 }
 
-// MoveAway moves a VM to the node that PlanMove chooses. Errors: those of PlanMove and Move.
+// MoveAway moves a VM to the node that PlanMove chooses, and may use its reserved-disk. Errors: those of PlanMove and Move.
 func (vs *Manager) MoveAway(ctx context.Context, v *types.VM) error {
 	to, err := vs.PlanMove(v)
 	if err == nil {
-		_, err = vs.Move(types.InProject(ctx, v.Project), string(v.ID), string(to))
+		_, err = vs.move(types.InProject(ctx, v.Project), string(v.ID), string(to), false)
 	}
 	return err
 }

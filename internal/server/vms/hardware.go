@@ -93,7 +93,7 @@ func (vs *Manager) changeDiscs(ctx context.Context, v *types.VM, names []string)
 	if err := cmp.Or(v.Hardware.Check(), vs.requireOff(v), needHardware(vs.cluster, &scheduler.Request{Only: v.Node}, &v.Hardware)); err != nil {
 		return err
 	}
-	if err := vs.client.sendImages(ctx, v.Node, v); err != nil {
+	if err := vs.client.sendImages(ctx, v.Node, v, true); err != nil {
 		return err
 	}
 	if err := vs.put(ctx, v.Node, v, nil, 0); err != nil {

@@ -65,8 +65,8 @@ func (vs *Manager) copy(ctx context.Context, of *types.VM, c *types.VMCopy) erro
 }
 
 // transfer copies a VM to the node of next. Afterward neither node runs the VM until the move is settled.
-func (vs *Manager) transfer(ctx context.Context, v, next *types.VM) error {
-	c := &types.VMCopy{VM: *next, Moving: true}
+func (vs *Manager) transfer(ctx context.Context, v, next *types.VM, charged bool) error {
+	c := &types.VMCopy{VM: *next, Moving: true, Charged: charged}
 	if !vs.movesLive(v, next.Node) {
 		return vs.copy(ctx, v, c)
 	}
@@ -101,6 +101,11 @@ func (vs *Manager) movesLive(v *types.VM, to types.NodeID) bool {
 // Errors: ErrNotFound, ErrConflict if a running VM cannot resume on the target, ErrExhausted or ErrUnavailable if the target does not
 // accept it.
 func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
+	return vs.move(ctx, ref, node, true)
+}
+
+// move is Move. Unless charged, it may use the target's reserved-disk.
+func (vs *Manager) move(ctx context.Context, ref, node string, charged bool) (VM, error) {
 	v, err := vs.findUsable(ctx, ref)
 	if err != nil {
 		return VM{}, err
@@ -125,9 +130,9 @@ func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
 	defer done()
 	next := v
 	next.Node, next.Credentials = ask.Only, nil
-	err = vs.client.sendImages(ctx, next.Node, &v)
+	err = vs.client.sendImages(ctx, next.Node, &v, charged)
 	if err == nil {
-		err = vs.transfer(ctx, &v, &next)
+		err = vs.transfer(ctx, &v, &next, charged)
 	}
 	if err == nil {
 		next, err = vs.cfg.Records.UpdateVM(ctx, v, func(now *types.VM) error {

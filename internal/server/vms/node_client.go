@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -50,33 +51,42 @@ func (c *nodeClient) call(ctx context.Context, id types.NodeID, do func(context.
 	return err
 }
 
-// sendImages uploads the base image and the discs of a VM to a node.
-func (c *nodeClient) sendImages(ctx context.Context, node types.NodeID, v *types.VM) error {
+// sendImages uploads the base image and the discs of a VM to a node. Unless charged, they may use the node's reserved-disk.
+func (c *nodeClient) sendImages(ctx context.Context, node types.NodeID, v *types.VM, charged bool) error {
+	query := ""
+	if charged {
+		query = "?" + url.Values{"project": {v.Project.String()}}.Encode()
+	}
 	for _, digest := range v.Images() {
-		if err := c.sendImage(ctx, node, digest); err != nil {
+		if err := c.sendImage(ctx, node, digest, query); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sendImage uploads an image to a node, unless the node already has it.
-func (c *nodeClient) sendImage(ctx context.Context, node types.NodeID, digest string) error {
-	_, _, err := c.transfers.Do(ctx, imageOnNode{node, digest}, func(ctx context.Context) (struct{}, error) {
+// sendImage uploads an image to a node, unless the node already has it. If the node refuses an upload that another caller started,
+// sendImage starts its own.
+func (c *nodeClient) sendImage(ctx context.Context, node types.NodeID, digest, query string) error {
+	send := func(ctx context.Context) (struct{}, error) {
 		resp, err := c.request(ctx, node, http.MethodGet, "/vms/images/"+digest, nil)
 		if errors.Is(err, errdefs.ErrNotFound) {
 			var file io.ReadCloser
 			if file, err = c.images.Open(digest); err != nil {
 				return struct{}{}, err
 			}
-			resp, err = c.request(ctx, node, http.MethodPut, "/vms/images/"+digest, file)
+			resp, err = c.request(ctx, node, http.MethodPut, "/vms/images/"+digest+query, file)
 		}
 		if err != nil {
 			return struct{}{}, fmt.Errorf("send image to node %s: %w", c.cluster.Nodes.NameOf(node), err)
 		}
 		return struct{}{}, resp.Close()
-	})
-	return err
+	}
+	for {
+		if _, first, err := c.transfers.Do(ctx, imageOnNode{node, digest}, send); first || !errors.Is(err, errdefs.ErrExhausted) || ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // connect opens a bidirectional stream to an endpoint of the VM on v.Node.
@@ -157,6 +167,8 @@ func statusError(status int, text string) error {
 		return errdefs.Conflictf("%s", text)
 	case http.StatusBadRequest:
 		return errdefs.Invalidf("%s", text)
+	case http.StatusInsufficientStorage:
+		return errdefs.Exhaustedf("%s", text)
 	}
 	return errdefs.Unavailablef("the VM's node responded with status %d: %s", status, text)
 }

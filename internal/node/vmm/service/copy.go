@@ -45,11 +45,21 @@ func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.vms.Import(journal.WithReservation(r.Context(), c.Reservation), &c, r.Body); err != nil {
+	ctx, done := s.charge(r.Context(), &c)
+	defer done()
+	if _, err := s.vms.Import(journal.WithReservation(ctx, c.Reservation), &c, r.Body); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// charge returns the context that admits an incoming VM.
+func (s *Service) charge(ctx context.Context, c *types.VMCopy) (inner context.Context, done func()) {
+	if c.Moving && !c.Charged {
+		return ctx, func() {}
+	}
+	return s.vms.Charge(ctx, c.VM.Project)
 }
 
 func (s *Service) copyOf(r *http.Request) (types.VMCopy, error) {
@@ -70,7 +80,11 @@ func (s *Service) arrive(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return s.moveLive(w, r, func(ctx context.Context, from vmstream.Streams) error { return s.vms.Arrive(ctx, &c.VM, from) })
+	return s.moveLive(w, r, func(ctx context.Context, from vmstream.Streams) error {
+		ctx, done := s.charge(ctx, &c)
+		defer done()
+		return s.vms.Arrive(ctx, &c.VM, from)
+	})
 }
 
 // moveLive runs this node's side of a live move over the request and response bodies.

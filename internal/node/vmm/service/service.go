@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -187,6 +188,8 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, errdefs.ErrInvalid):
 		return http.StatusBadRequest
+	case errors.Is(err, errdefs.ErrExhausted) && errors.Is(err, syscall.ENOSPC):
+		return http.StatusInsufficientStorage
 	}
 	return http.StatusInternalServerError
 }
@@ -203,7 +206,13 @@ func (s *Service) putImage(w http.ResponseWriter, r *http.Request) error {
 	if err := s.gate.CheckServer(); err != nil {
 		return err
 	}
-	if err := s.vms.PutImage(r.Context(), r.PathValue("digest"), r.Body); err != nil {
+	ctx := r.Context()
+	if name := r.URL.Query().Get("project"); name != "" { // a drain names none, and may use the reserve
+		var done func()
+		ctx, done = s.vms.Charge(ctx, types.ParseProject(name))
+		defer done()
+	}
+	if err := s.vms.PutImage(ctx, r.PathValue("digest"), r.Body); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
