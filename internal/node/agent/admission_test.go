@@ -190,10 +190,10 @@ func TestBurstEvictsWarmSandboxes(t *testing.T) {
 
 // The server does not know that these nodes refuse, and more of them exist than it samples.
 func TestCreateFindsTheOnlyNodeThatAdmits(t *testing.T) {
-	withCluster(t, 4, 5, func(c *realCluster) {
+	withCluster(t, 1, 5, func(c *realCluster) {
 		c.Server.Cluster.Nodes.UsePolicy(scheduler.Policy{Sample: 1}, true)
-		for _, n := range c.nodes[1:] {
-			n.lowMemory.Store(true)
+		for range 3 {
+			c.addNode(5, func(m *testHost) { m.withLevels().memory.Store(500) })
 		}
 		c.burst(5, 5, time.Millisecond, c.create)
 	})

@@ -189,10 +189,13 @@ func TestWaitForOtherNodesBlocksNobody(t *testing.T) {
 }
 
 func TestWaitContinuesAfterTheNodeRefuses(t *testing.T) {
-	withCluster(t, 1, 3, func(c *realCluster) {
+	withCluster(t, 0, 0, func(c *realCluster) {
 		c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "1m"})
-		c.nodes[0].lowMemory.Store(true)
-		time.AfterFunc(10*time.Second, func() { c.nodes[0].lowMemory.Store(false) })
+		c.addNode(3, func(m *testHost) {
+			l := m.withLevels()
+			l.memory.Store(500)
+			time.AfterFunc(10*time.Second, func() { l.memory.Store(2000) })
+		})
 		c.burst(3, 3, 0, c.create)
 	})
 }

@@ -88,7 +88,7 @@ func (rg *registry) diskPressureOn(p types.Project) string {
 
 // checkMemory returns ErrExhausted if the node is short of memory for a project. Unlike the journal's limits, this includes the overhead of guests.
 func (rg *registry) checkMemory(p types.Project) error {
-	if !rg.lowMemory.Load() || rg.memoryLedger.Spares(p) {
+	if !rg.lowMemory.Load() || !rg.memoryLedger.Bars(p) { // lowMemory is as old as the last sample
 		return nil
 	}
 	return errdefs.Exhaustedf("node %s is low on memory: pause or kill some of its sandboxes; reserved-memory sets the limit", rg.cfg.Name)

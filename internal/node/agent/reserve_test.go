@@ -146,3 +146,38 @@ func TestShortageStopsAGrowingVM(t *testing.T) {
 		}
 	})
 }
+
+func TestCreateRightAfterAShortageOfMemory(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		l := m.withReserve()
+		n := m.boot()
+		n.create()
+		l.consume(m, n.create(ownedBy("greedy")), 0, 1100)
+		l.memory.Store(2000) // before the node's next sample
+		n.create()
+	})
+}
+
+// TestShortageEndsDuringASample has the neighbor grow in another project's shortage, which ends while the node measures the guests.
+func TestShortageEndsDuringASample(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		l := m.withReserve()
+		var ending atomic.Bool
+		read := m.cfg.Levels
+		m.cfg.Levels = func() (disk, memory pressure.Level) {
+			if disk, memory = read(); ending.Load() {
+				l.disk.Store(2000)
+			}
+			return disk, memory
+		}
+		n := m.boot()
+		neighbor := n.create()
+		l.consume(m, n.create(ownedBy("greedy")), 1100, 10)
+		m.check(m.host.SetUsage(neighbor, engine.Stats{DiskBytes: 100 * mib}))
+		l.disk.Add(-100)
+		ending.Store(true)
+		if elapse(3 * time.Second); strings.Contains(m.server.types(neighbor), "frozen") {
+			m.t.Errorf("the neighbor's events: %s", m.server.types(neighbor))
+		}
+	})
+}

@@ -91,12 +91,23 @@ func (s *shortage) stopCauses(ctx context.Context, disk, memory pressure.Level, 
 		s.wakeReconciler() // it evicts warm and resident guests
 	}
 	onDisk, inMemory := s.measure()
-	for _, u := range onDisk.causes(&s.disk, s.diskLedger, disk, at) {
+	writers, allocators := onDisk.causes(&s.disk, s.diskLedger, disk, at), inMemory.causes(&s.memory, s.memoryLedger, memory, at)
+	if len(writers)+len(allocators) == 0 {
+		return
+	}
+	disk, memory = s.cfg.Levels() // a shortage may have ended during the sample, and a ledger then spares nobody
+	if disk.Recovered() {
+		writers = nil
+	}
+	if memory.Recovered() {
+		allocators = nil
+	}
+	for _, u := range writers {
 		if s.stop(ctx, u, types.CauseLowDisk, reasonLowDisk); s.evacuator.vms != nil {
 			s.evacuator.vms.Freeze(types.VMID(u.ID)) // it ignores sandboxes
 		}
 	}
-	for _, u := range inMemory.causes(&s.memory, s.memoryLedger, memory, at) {
+	for _, u := range allocators {
 		s.stop(ctx, u, types.CauseLowMemory, types.ReasonLowMemory)
 	}
 }

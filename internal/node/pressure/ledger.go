@@ -136,6 +136,14 @@ func (g *Ledger) Spares(p types.Project) bool {
 	return !l.Recovered() && g.mayUseReserve(p, l, 0)
 }
 
+// Bars reports whether there is a shortage in which a project may not continue.
+func (g *Ledger) Bars(p types.Project) bool {
+	l := g.level()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !l.Recovered() && !g.mayUseReserve(p, l, 0)
+}
+
 // Barred returns the projects that Spares rejects. open is false if it rejects all.
 func (g *Ledger) Barred() (names []string, open bool) {
 	l := g.level()
