@@ -82,7 +82,11 @@ func (s *session) reportFreezes(ctx context.Context) {
 			continue
 		}
 		if reported = box.Cause; reported == "low_disk" || reported == "low_memory" {
-			s.guest.Notify(fmt.Sprintf("sandbox %s is %s; the command waits", box.ID, Printable(box.Reason)))
+			why := Printable(box.Reason) // that of a frozen sandbox starts with "frozen"
+			if box.State != "running" {
+				why = Printable(box.State) + ": " + why
+			}
+			s.guest.Notify(fmt.Sprintf("sandbox %s is %s; the command waits", box.ID, why))
 		}
 	}
 }
