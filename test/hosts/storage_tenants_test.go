@@ -5,13 +5,20 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -112,55 +119,171 @@ func (u *tenant) demands(ctx context.Context, images []string) map[string]func(n
 	}
 }
 
-// TestGreedyProjectSparesItsNeighbor has one project take disk space in every way at once, while another runs trials.
-func TestGreedyProjectSparesItsNeighbor(t *testing.T) {
-	const reserve = 768 << 20
-	d := harness.Start(t, "--storage", "image", "--storage-size", "1700MiB", "--reserved-disk", "768MiB", "--sandbox-disk", "128MiB", "--sandbox-memory", "256MiB",
-		"--base-sources", "dir:"+harness.TinyTree(t, "tar"))
-	greedy, neighbor, images := newTenant(t, d, "greedy", 32<<20), newTenant(t, d, "neighbor", 4<<20), pushTasks(t, 5, 8<<20)
-	ctx, stop := context.WithCancel(t.Context())
+// occupy starts a sandbox that has some MiB of memory.
+func (u *tenant) occupy(mib int64) {
+	u.start(client.CreateSandboxRequest{Resources: client.Resources{MemoryBytes: 3 * mib << 20}}, fmt.Sprintf("dd if=/dev/zero of=/dev/shm/a bs=1M count=%d", mib))
+}
+
+// allocate creates a sandbox that takes memory, and leaves it behind. One command takes too little to exhaust the node, so that a starved
+// daemon does not fail the test.
+func (u *tenant) allocate(ctx context.Context) error {
+	box, err := u.CreateSandbox(ctx, client.CreateSandboxRequest{TimeoutSeconds: 3600, Resources: client.Resources{MemoryBytes: 512 << 20}})
+	for n := 0; err == nil && n < 10; n++ {
+		short, cancel := context.WithTimeout(ctx, time.Minute) // a pause holds the command
+		err = u.cli(short, "sandbox", "exec", box.ID, fmt.Sprintf("cd /dev/shm; [ -e a ] || head -c 3M /dev/urandom >a; cat a a a a a a a a >%d", n))
+		cancel()
+	}
+	return err
+}
+
+// resumeAll resumes the sandboxes that the node has paused, and kills those that it rejects.
+func (u *tenant) resumeAll(ctx context.Context) error {
+	paused, _, err := u.ListSandboxes(ctx, client.ListSandboxesOptions{States: []string{"paused"}})
+	for _, box := range paused {
+		if refusal := u.cli(ctx, "sandbox", "resume", box.ID); refusal != nil {
+			err = errors.Join(err, refusal, u.KillSandbox(ctx, box.ID))
+		}
+	}
+	pause(ctx, 100*time.Millisecond)
+	return err
+}
+
+// stallLayers returns other names for the images of one registry. Under those, their layers never arrive.
+func stallLayers(t *testing.T, images []string) (stalled []string) {
+	t.Helper()
+	host, _, _ := strings.Cut(strings.TrimPrefix(images[0], "docker://"), "/")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: host})
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		if resp.ContentLength > 64<<10 {
+			<-t.Context().Done()
+		}
+		return nil
+	}
+	server := httptest.NewServer(proxy)
+	t.Cleanup(server.Close)
+	for _, image := range images {
+		stalled = append(stalled, strings.Replace(image, host, server.Listener.Addr().String(), 1))
+	}
+	return stalled
+}
+
+// crowds starts guests that spin, and returns the requests that take memory and the slots of a daemon with two CPUs.
+func (u *tenant) crowds(ctx context.Context, images []string) map[string]func(n int) error {
+	for range 2 {
+		u.start(client.CreateSandboxRequest{Resources: client.Resources{MilliCPU: 500}}, "(while :; do :; done) </dev/null >/dev/null 2>&1 &")
+	}
+	u.must(os.WriteFile(u.dir+"/Dockerfile", []byte("FROM scratch\nARG N\nRUN echo $N; sleep 3600\n"), 0o600))
+	all := map[string]func(int) error{"resume": func(int) error { return u.resumeAll(ctx) }}
+	for i := range 2 {
+		all[fmt.Sprint("allocate ", i)] = func(int) error { return u.allocate(ctx) }
+	}
+	for i := range 3 {
+		all[fmt.Sprint("build ", i)] = func(n int) error { return u.build(ctx, 3*n+i) }
+		all[fmt.Sprint("create ", i)] = func(int) error {
+			box, err := u.CreateSandbox(ctx, client.CreateSandboxRequest{})
+			if err != nil {
+				return err
+			}
+			return u.KillSandbox(ctx, box.ID)
+		}
+	}
+	for i, image := range stallLayers(u.t, images) {
+		all[fmt.Sprint("pull ", i)] = func(int) error { return u.cli(ctx, "template", "pull", image) }
+	}
+	return all
+}
+
+// flood repeats each demand until the test ends, and returns whether all the given kinds have been refused with the name of a setting.
+func flood(t *testing.T, setting string, demands map[string]func(n int) error) (refused func(kinds ...string) bool) {
+	t.Helper()
+	ctx := t.Context()
 	var workers sync.WaitGroup
-	defer workers.Wait()
-	defer stop()
-	var refused sync.Map
-	for kind, demand := range greedy.demands(ctx, images[1:]) {
+	t.Cleanup(workers.Wait)
+	var seen sync.Map
+	for kind, demand := range demands {
 		workers.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				err := demand(n)
 				if err == nil || ctx.Err() != nil {
 					continue
 				}
-				if !strings.Contains(err.Error(), "reserved-disk") {
+				if !strings.Contains(err.Error(), setting) {
 					t.Logf("%s: %v", kind, err)
-				} else if _, before := refused.Swap(kind, true); !before {
+				} else if _, before := seen.Swap(kind, true); !before {
 					t.Logf("refused: %v", err)
 				}
 				pause(ctx, 200*time.Millisecond)
 			}
 		})
 	}
-	stopped := func() bool {
-		status, err := d.Client().GetStatus(ctx)
-		all := err == nil && status.Frozen > 0
-		for _, kind := range []string{"upload", "snapshot", "pause and resume", "fork"} { // a build may wait instead, and a pull may be cached
-			_, ok := refused.Load(kind)
-			all = all && ok
-		}
-		return all
+	return func(kinds ...string) bool {
+		return !slices.ContainsFunc(kinds, func(kind string) bool { _, ok := seen.Load(kind); return !ok })
 	}
-	for deadline, inShortage := time.Now().Add(5*time.Minute), 0; inShortage < 4; neighbor.trial() {
-		free := freeIn(t, filepath.Join(d.DataDir(), "node"))
-		if t.Logf("%d MiB are free", free>>20); free < reserve/4 || time.Now().After(deadline) {
-			t.Fatal("the greedy project was not stopped")
+}
+
+// outlast runs trials until some have started while stopped was true, and then builds and pulls. The node must not stop any of its sandboxes.
+func (u *tenant) outlast(trials int, image string, stopped func() bool) {
+	ctx := u.t.Context()
+	for deadline := time.Now().Add(5 * time.Minute); trials > 0; u.trial() {
+		if time.Now().After(deadline) {
+			u.t.Fatal("the greedy project was not stopped")
 		}
 		if stopped() {
-			inShortage++
+			trials--
 		}
 	}
-	neighbor.must(errors.Join(neighbor.build(ctx, 0), neighbor.cli(ctx, "template", "pull", images[0])))
-	if frozen, err := neighbor.ListEvents(ctx, client.ListEventsOptions{Type: "frozen", Limit: 10}); err != nil || len(frozen) > 0 {
-		t.Errorf("frozen neighbors: %v, %v", frozen, err)
+	waiting, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	u.must(errors.Join(u.build(waiting, 0), u.cli(waiting, "template", "pull", image)))
+	for _, kind := range []string{"frozen", "paused"} {
+		events, err := u.ListEvents(ctx, client.ListEventsOptions{Type: kind, Limit: 100})
+		u.must(err)
+		for _, e := range events {
+			if kind == "frozen" || strings.Contains(e.Message, "low on") {
+				u.t.Errorf("the node has stopped a neighbor: %+v", e)
+			}
+		}
 	}
+}
+
+// TestGreedyProjectSparesItsNeighbor has one project take a resource in every way at once, while another runs trials.
+func TestGreedyProjectSparesItsNeighbor(t *testing.T) {
+	t.Run("disk", func(t *testing.T) {
+		const reserve = 768 << 20
+		d := harness.Start(t, "--storage", "image", "--storage-size", "1700MiB", "--reserved-disk", "768MiB", "--sandbox-disk", "128MiB", "--sandbox-memory", "256MiB",
+			"--base-sources", "dir:"+harness.TinyTree(t, "tar"))
+		greedy, neighbor, images := newTenant(t, d, "greedy", 32<<20), newTenant(t, d, "neighbor", 4<<20), pushTasks(t, 5, 8<<20)
+		refused := flood(t, "reserved-disk", greedy.demands(t.Context(), images[1:]))
+		neighbor.outlast(4, images[0], func() bool {
+			free := freeIn(t, filepath.Join(d.DataDir(), "node"))
+			if t.Logf("%d MiB are free", free>>20); free < reserve/4 {
+				t.Fatal("the greedy project has used up the reserve")
+			}
+			status, err := d.Client().GetStatus(t.Context())
+			return err == nil && status.Frozen > 0 && refused("upload", "snapshot", "pause and resume", "fork") // a build may wait instead, and a pull may be cached
+		})
+	})
+	t.Run("memory and CPU", func(t *testing.T) {
+		var info unix.Sysinfo_t
+		if err := unix.Sysinfo(&info); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("GOMAXPROCS", "2") // the daemon's build slots
+		d := harness.Start(t, "--reserved-memory", fmt.Sprintf("%dMiB", info.Totalram>>20-2048), "--overcommit-memory", "16", "--starts-at-once", "1",
+			"--sandbox-disk", "128MiB", "--sandbox-memory", "256MiB", "--base-sources", "dir:"+harness.TinyTree(t, "tar", "dd"))
+		greedy, neighbor := newTenant(t, d, "greedy", 0), newTenant(t, d, "neighbor", 4<<20)
+		images := pushTasks(t, 6, 1<<20)
+		neighbor.occupy(700) // the largest sandbox
+		greedy.occupy(750)
+		refused := flood(t, "reserved-memory", greedy.crowds(t.Context(), images[1:]))
+		neighbor.outlast(2, images[0], func() bool { return refused("create 0") })
+		eventually(t, 5*time.Minute, func() error {
+			if !refused("resume") {
+				return errors.New("no resume of the greedy project was refused")
+			}
+			return nil
+		})
+	})
 }
 
 func TestLargeUploadTakesOnlyItsSize(t *testing.T) {
