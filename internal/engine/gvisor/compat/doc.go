@@ -10,6 +10,7 @@ import "gvisor.dev/gvisor/pkg/state"
 func Install() {
 	installRouteProtocol()
 	correctCalls()
+	installWrites()
 	state.Register((*networks)(nil))
 	state.Register((*procfs)(nil))
 }

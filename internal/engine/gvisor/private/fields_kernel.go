@@ -51,6 +51,8 @@ var (
 //nolint:gochecknoglobals // declarations
 var (
 	SyscallLookup   = field[[sentry.MaxSyscallNum + 1]kernel.SyscallFn]("pkg/sentry/kernel.SyscallTable", "lookup")
+	TaskWork        = field[[]kernel.TaskWorker]("pkg/sentry/kernel.Task", "taskWork")
+	TaskWorkCount   = field[atomicbitops.Int32]("pkg/sentry/kernel.Task", "taskWorkCount")
 	TimekeeperMu    = field[sync.Mutex](timekeeper, "updateMu")
 	TimekeeperState = field[atomicbitops.Int32](timekeeper, "updaterState")
 

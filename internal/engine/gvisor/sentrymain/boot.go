@@ -137,6 +137,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 		kernelOf(l).Pause() // never undone
 		return nil
 	}
+	compat.RestoreWrites(kernelOf(l))
 	return mounts.Begin(kernelOf(l), shared)
 }
 

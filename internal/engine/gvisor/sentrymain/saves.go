@@ -8,6 +8,7 @@ import (
 	runscboot "gvisor.dev/gvisor/runsc/boot"
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
@@ -44,7 +45,9 @@ func replaceSaves(l *runscboot.Loader, disk *packed.Disk) *containerManager {
 // Checkpoint saves the kernel.
 func (m *containerManager) Checkpoint(opts *controlapi.SaveOpts, _ *struct{}) error {
 	return m.disk.Packed(func() error {
-		return mounts.WithSavableWatches(func() error { return m.gvisor.Checkpoint(opts, nil) })
+		return mounts.WithSavableWatches(func() error {
+			return compat.WithSavableWrites(m.kernel, func() error { return m.gvisor.Checkpoint(opts, nil) })
+		})
 	})
 }
 

@@ -173,6 +173,10 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(err)
 	case "echo": // address
 		return fmt.Sprint(echo(arg))
+	case "block-writes":
+		return fmt.Sprint(blockWrites())
+	case "finish-writes":
+		return finishWrites(arg == "interrupt")
 	case "unecho":
 		return fmt.Sprint(unecho())
 	case "held":
