@@ -101,19 +101,23 @@ func (h *hub) close(end *process.ProcessEvent) {
 	h.notify()
 }
 
-// retainAfter limits the output of an exited process, given the bytes that newer ones retain. It returns the bytes that it still retains.
-func (h *hub) retainAfter(newer int64) int64 {
+// outputSize has the bytes that exited processes retain for later readers, and those including their unconfirmed output.
+type outputSize struct{ recent, total int64 }
+
+// retainAfter limits the output of an exited process, given what newer ones retain. It adds what it still retains.
+func (h *hub) retainAfter(newer *outputSize) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.log.start == h.log.end {
-		return 0
+		return
 	}
-	if newer >= unconfirmedOutput { // a client that exits does not confirm the end
+	if newer.total >= unconfirmedOutput { // a client that exits does not confirm the end
 		h.subs = slices.DeleteFunc(h.subs, func(s *subscriber) bool { return s.reader == nil && s.next > h.log.end })
 	}
-	h.expired = h.expired || newer >= endedOutput
+	h.expired = h.expired || newer.recent >= endedOutput
 	h.trim()
-	return h.log.end - h.log.start
+	newer.recent += min(h.log.end-h.log.start, recentOutput)
+	newer.total += h.log.end - h.log.start
 }
 
 // reset drops a clone's output so far. The clients of its subscribers are connected to the source.

@@ -3,6 +3,7 @@ package guest
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -149,6 +150,22 @@ func TestConnectFromAnOffset(t *testing.T) {
 	}
 	if r, dropped := a.readFrom(t, short.pid, "0"); r.stdout.Len() != 0 || r.end.GetExitCode() != 4 || dropped != 7 {
 		t.Errorf("after newer output: got %q, %v, with %d bytes dropped", r.stdout.String(), r.end, dropped)
+	}
+}
+
+func TestUnconfirmedOutputDoesNotExpireOlderOutput(t *testing.T) {
+	older, newer := &hub{}, &hub{}
+	older.log.append(0, []byte("hello"))
+	newer.subscribe(0, true)
+	for range 2 * endedOutput / outputChunk {
+		newer.log.append(0, make([]byte, outputChunk))
+	}
+	table := newProcesses(nil, slog.New(slog.DiscardHandler))
+	for _, h := range []*hub{older, newer, {}} {
+		table.finished(&proc{hub: h})
+	}
+	if older.log.start != 0 {
+		t.Error("the output was dropped after one newer command")
 	}
 }
 

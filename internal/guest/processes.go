@@ -67,9 +67,9 @@ func (t *processes) finished(p *proc) {
 	delete(t.live, p)
 	t.prune(p.endedAt)
 	t.ended = append(t.ended, &proc{pid: p.pid, tag: p.tag, hub: p.hub, endedAt: p.endedAt}) // without its arguments and variables
-	var newer int64
+	var newer outputSize
 	for _, ended := range slices.Backward(t.ended) {
-		newer += ended.hub.retainAfter(newer)
+		ended.hub.retainAfter(&newer)
 	}
 	t.mu.Unlock()
 	end := p.endEvent().GetEnd()
@@ -84,7 +84,7 @@ func (t *processes) prune(now time.Time) {
 		n++
 	}
 	for _, p := range t.ended[:n] {
-		p.hub.retainAfter(unconfirmedOutput)
+		p.hub.retainAfter(&outputSize{recent: endedOutput, total: unconfirmedOutput})
 	}
 	t.ended = slices.Delete(t.ended, 0, n)
 }
