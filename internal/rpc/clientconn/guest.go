@@ -103,6 +103,7 @@ func (g *Guest) Do(req *http.Request) (*http.Response, error) { return success(g
 var (
 	errPaused  = errors.New("paused")
 	errPausing = errors.New("pausing")
+	errLost    = errors.New("lost")
 )
 
 // stoppedError returns an error that describes the sandbox's state, or nil if it is running or the state is unknown.
@@ -121,6 +122,8 @@ func (g *Guest) stoppedError(ctx context.Context) error {
 			return fmt.Errorf("sandbox %s is %w%s", s.ID, errPaused, because(s.Reason))
 		case s.State == "pausing":
 			return fmt.Errorf("sandbox %s is %w%s", s.ID, errPausing, because(s.Reason))
+		case s.State == "lost":
+			return fmt.Errorf("sandbox %s is %w%s", s.ID, errLost, because(s.Reason))
 		case s.State != "running":
 			return fmt.Errorf("sandbox %s is %s%s", s.ID, s.State, because(s.Reason))
 		}

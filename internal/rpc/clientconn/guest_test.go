@@ -3,8 +3,10 @@ package clientconn
 import (
 	"encoding/json"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
@@ -38,5 +40,16 @@ func TestGuestInTransition(t *testing.T) {
 		}
 		cn.Close()
 		api.Close()
+	}
+}
+
+func TestCommandOfALostSandboxMayContinue(t *testing.T) {
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, `{"id":"a","state":"lost"}`) }))
+	defer api.Close()
+	cn := New(api.URL, "key", api.URL)
+	defer cn.Close()
+	s := &session{guest: &Guest{api: cn.API, Sandbox: client.Sandbox{ID: "a"}}}
+	if err := s.cut(t.Context(), io.ErrUnexpectedEOF); !strings.HasSuffix(err.Error(), "the command continues") {
+		t.Error(err)
 	}
 }

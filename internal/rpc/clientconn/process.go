@@ -118,6 +118,8 @@ func (s *session) cut(ctx context.Context, err error) error {
 		return fmt.Errorf("%w; the command continues when the sandbox resumes", fate)
 	case errors.Is(fate, errPausing):
 		return fmt.Errorf("%w; the command continues when the sandbox resumes, unless only its files are saved", fate)
+	case errors.Is(fate, errLost):
+		return fmt.Errorf("%w; if the node is only unreachable, the command continues", fate)
 	case fate != nil:
 		return fmt.Errorf("%w; the command was terminated with it", fate)
 	}
