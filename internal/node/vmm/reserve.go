@@ -111,7 +111,7 @@ func (ms *Manager) Freeze(id types.VMID) {
 		return
 	}
 	m.whenIdle(func(ctx context.Context, r *qemuProcess, rec *record) error {
-		if rec.Status.State != types.VMRunning || checkRuns(rec, r) != nil {
+		if rec.Status.State != types.VMRunning || rec.Moving || rec.Ending != nil {
 			return nil
 		}
 		m.log.WarnContext(ctx, "VM paused", slog.String("vm_id", string(m.id)), slog.String("reason", frozenReason))
