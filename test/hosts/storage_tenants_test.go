@@ -130,7 +130,7 @@ func (u *tenant) allocate(ctx context.Context) error {
 	box, err := u.CreateSandbox(ctx, client.CreateSandboxRequest{TimeoutSeconds: 3600, Resources: client.Resources{MemoryBytes: 512 << 20}})
 	for n := 0; err == nil && n < 10; n++ {
 		short, cancel := context.WithTimeout(ctx, time.Minute) // a pause holds the command
-		err = u.cli(short, "sandbox", "exec", box.ID, fmt.Sprintf("cd /dev/shm; [ -e a ] || head -c 3M /dev/urandom >a; cat a a a a a a a a >%d", n))
+		err = u.cli(short, "sandbox", "exec", box.ID, fmt.Sprintf("cd /dev/shm; [ -e a ] || head -c 3M /dev/urandom >a; cat%s >%d", strings.Repeat(" a", 8), n))
 		cancel()
 	}
 	return err

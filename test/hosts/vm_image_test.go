@@ -1,9 +1,11 @@
 package hosts_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -11,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -130,4 +133,28 @@ func TestVMRequestsAreChecked(t *testing.T) {
 	run(0, "/console/shared-vm#", "vm credential create two", "Bruno Castel")
 	run(0, "", "vm credential revoke two", "Bruno Castel")
 	run(0, " in use; ", "status")
+}
+
+func TestDisksOfVMsStopAtTheReserve(t *testing.T) {
+	d := harness.Start(t, "--storage", "image", "--storage-size", "1GiB", "--reserved-disk", "512MiB", "--sandbox-disk", "128MiB", "--pool-min", "0", "--pool-max", "0")
+	run, dir, data := expectCLI(t, d.DataDir()), t.TempDir(), make([]byte, 32<<20)
+	for _, name := range []string{"one", "two"} {
+		_, _ = rand.Read(data)
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		run(0, "", "image add", name, filepath.Join(dir, name))
+	}
+	run(0, "", "vm create one --off --image one"+tinyVM)
+	free := leaveFree(t, d.DataDir()+"/node", (512+16)<<20)
+	run(7, "reserved-disk", "vm export one", filepath.Join(dir, "copy"))
+	run(7, "reserved-disk", "vm create two --off --image two"+tinyVM)
+	free()
+	eventually(t, time.Minute, func() error { // XFS frees blocks in the background
+		if left := freeIn(t, d.DataDir()+"/node"); left < 640<<20 {
+			return fmt.Errorf("%d MiB are free", left>>20)
+		}
+		return nil
+	})
+	run(0, "", "vm export one", filepath.Join(dir, "copy"))
 }
