@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,17 +36,16 @@ func attemptOf(ctx context.Context) *attempt {
 	return a
 }
 
-// handleProcesses adds the process service to mux, with the routes that continue its calls.
-func (s *Server) handleProcesses(mux *http.ServeMux, service http.Handler) {
-	mux.Handle(resume.Service, s.withAttempt(service))
-	mux.Handle(resume.Prefix+resume.Service, s.withAttempt(http.StripPrefix(resume.Prefix, service)))
-	mux.HandleFunc("POST "+resume.AckPath, s.postAck)
+// handleCalls adds a handler to mux, with the route that continues its calls. method is empty or ends with a space.
+func (s *Server) handleCalls(mux *http.ServeMux, method, pattern string, h http.Handler) {
+	mux.Handle(method+pattern, s.withAttempt(h))
+	mux.Handle(method+resume.Prefix+pattern, s.withAttempt(http.StripPrefix(resume.Prefix, h)))
 }
 
 func (s *Server) withAttempt(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, again := r.Header.Get(resume.CallHeader), strings.HasPrefix(r.URL.Path, resume.Prefix)
-		if id == "" || len(id) > maxCallID || !resume.Supports(r.URL.Path, r.Header.Get("Content-Type")) {
+		if id == "" || len(id) > maxCallID || !resume.Supports(r.Method, r.URL.Path, r.Header.Get("Content-Type")) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -55,7 +56,9 @@ func (s *Server) withAttempt(next http.Handler) http.Handler {
 		}
 		w.Header().Set(resume.CallHeader, id)
 		r = r.WithContext(context.WithValue(r.Context(), attemptKey{}, &attempt{id: id, continues: again && err != nil, marks: w}))
-		r.Body = wholeBody{r.Body}
+		if !resume.IsFile(r.URL.Path) { // an upload must clean up first
+			r.Body = wholeBody{r.Body}
+		}
 		next.ServeHTTP(w, r)
 	})
 }
@@ -113,7 +116,7 @@ func parseOffset(header string) (int64, error) {
 func (s *Server) runOnce(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		a := attemptOf(ctx)
-		if a == nil || req.Spec().Procedure == resume.Service+"List" {
+		if a == nil || slices.Contains([]string{"List", "ListDir", "Stat"}, path.Base(req.Spec().Procedure)) { // which only read
 			return next(ctx, req)
 		}
 		c, err := s.calls.once(ctx, a.id, func(ctx context.Context) (any, error) { return next(ctx, req) })

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"compress/gzip"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"mime"
@@ -56,6 +58,9 @@ func (s *Server) download(w http.ResponseWriter, r *http.Request) error {
 	h.Add("Vary", "Accept-Encoding")
 	whole, seekable := content.(io.ReadSeeker)
 	if seekable && (encoding != encodingGzip || size == 0 || r.Header.Get("Range") != "") {
+		if attemptOf(r.Context()) != nil {
+			h.Set("ETag", versionOf(whole, info))
+		}
 		http.ServeContent(w, r, "", info.ModTime(), whole)
 		return nil
 	}
@@ -70,6 +75,16 @@ func (s *Server) download(w http.ResponseWriter, r *http.Request) error {
 		panic(http.ErrAbortHandler) // the response has started, so only an abort can signal the error
 	}
 	return nil
+}
+
+// versionOf returns the entity tag with which a download continues. The times of a generated file say nothing about its content.
+func versionOf(content io.ReadSeeker, info fs.FileInfo) string {
+	if small, ok := content.(*bytes.Reader); ok {
+		sum := crc32.NewIEEE()
+		_, _ = io.Copy(sum, io.NewSectionReader(small, 0, small.Size())) // both are in memory
+		return fmt.Sprintf(`"%x"`, sum.Sum32())
+	}
+	return fmt.Sprintf(`"%x-%x"`, info.ModTime().UnixNano(), info.Size())
 }
 
 // measure returns a file's content and size. Generated files, such as those in /proc and /sys, report a size of 0 or one page. If such a

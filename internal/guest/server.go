@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 // Limits on the size of a request in memory.
@@ -193,14 +194,16 @@ func (s *Server) routes() http.Handler {
 	}
 	once := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.runOnce))
 	_, processes := limitRequest(processconnect.NewProcessHandler(&processService{s}, connect.WithHandlerOptions(options...), once))
-	s.handleProcesses(mux, processes)
-	mux.Handle(limitRequest(filesystemconnect.NewFilesystemHandler(&filesystemService{s}, options...)))
+	_, files := limitRequest(filesystemconnect.NewFilesystemHandler(&filesystemService{s}, connect.WithHandlerOptions(options...), once))
+	s.handleCalls(mux, "", resume.Service, processes)
+	s.handleCalls(mux, "", resume.FileService, files)
+	s.handleCalls(mux, "GET ", resume.FilePath, http.HandlerFunc(s.getFiles))
+	s.handleCalls(mux, "POST ", resume.FilePath, http.HandlerFunc(s.postFiles))
+	mux.HandleFunc("POST "+resume.AckPath, s.postAck)
 	mux.HandleFunc("GET /health", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")
 		w.WriteHeader(http.StatusNoContent)
 	})
-	mux.HandleFunc("GET /files", s.getFiles)
-	mux.HandleFunc("POST /files", s.postFiles)
 	mux.HandleFunc("POST /files/compose", s.postCompose)
 	mux.HandleFunc("POST /init", s.postInit)
 	mux.HandleFunc("POST /copy", s.postCopy)

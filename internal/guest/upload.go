@@ -49,7 +49,11 @@ type upload struct {
 // postFiles handles POST /files. Files that were written before an error are not deleted.
 func (s *Server) postFiles(w http.ResponseWriter, r *http.Request) {
 	u, err := s.newUpload(r)
-	if err == nil {
+	switch a := attemptOf(r.Context()); {
+	case err != nil:
+	case a != nil:
+		err = s.receiveOnce(w, r, a.id, u)
+	default:
 		err = u.receive(r)
 	}
 	if err != nil {

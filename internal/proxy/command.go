@@ -14,10 +14,23 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
-// isCommand reports whether the proxy continues a request on behalf of its client. A client that names the call does that itself.
-func isCommand(dest *destination, method string, h fields) bool {
-	return dest.port == GuestAgentPort && method == http.MethodPost && !dest.tokenless && strings.HasPrefix(dest.path, resume.Service) &&
-		resume.Supports(dest.path, h.Get("Content-Type")) && h.Get(resume.CallHeader) == "" && h.Get("Expect") == ""
+// uploadBudget limits the memory of all buffered uploads that are larger than a command.
+const uploadBudget = 256 << 20
+
+// continues reports whether the proxy continues a request on behalf of its client, and so buffers its body of the given length. A client
+// that names the call does that itself. The caller must call release if it reports true.
+func (f *forwarder) continues(dest *destination, method string, length int64, h fields) (release func(), ok bool) {
+	if dest.port != GuestAgentPort || dest.tokenless || length > resume.MaxBody(dest.path) || length < 0 && resume.IsFile(dest.path) {
+		return nil, false
+	}
+	if base, _ := resume.Split(dest.path); base != "" || !resume.Supports(method, dest.path, h.Get("Content-Type")) ||
+		h.Get(resume.CallHeader) != "" || h.Get("Expect") != "" || h.Get("Upgrade") != "" {
+		return nil, false
+	}
+	if length <= resume.MaxRequest {
+		return func() {}, true
+	}
+	return func() { f.uploads.Release(length) }, f.uploads.TryAcquire(length)
 }
 
 // Commands returns the number of open command and terminal streams that would fail if the proxy stopped.
@@ -32,7 +45,7 @@ func (f *forwarder) countCommand(dest *destination, h fields) (end func()) {
 	return func() { f.commands.Add(-1) }
 }
 
-// command is a call to the agent's process service, which follows its sandbox across broken connections.
+// command is a call for the agent's processes or files, which follows its sandbox across broken connections.
 type command struct {
 	forwarder *forwarder
 	owner     openRequest
@@ -48,9 +61,8 @@ func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	context.AfterFunc(r.Context(), cancel)
 	r = r.WithContext(ctx)
-	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
 	t := &resume.Transport{Next: c, Ready: c.ready, Final: func(_ *http.Request, err error) bool { return isUnsent(err) }}
-	return t.RoundTrip(r)
+	return t.Send(r, body)
 }
 
 func isUnsent(err error) bool { return errors.As(err, new(*dialError)) }
@@ -119,18 +131,22 @@ func notFollowing(t target, r types.Route) *failure {
 
 // bufferCommand reads the body of a command into ex.command. A longer body is forwarded like any other.
 func (ex *exchange) bufferCommand(r *http.Request) error {
-	if !isCommand(&ex.dest, r.Method, r.Header) || r.ContentLength > resume.MaxRequest {
-		return nil
-	}
 	if ex.upload == nil {
 		ex.command = []byte{}
 		return nil
 	}
-	body, err := io.ReadAll(io.LimitReader(ex.upload, resume.MaxRequest+1))
-	if len(body) > resume.MaxRequest {
+	body, err := readBody(io.LimitReader(ex.upload, resume.MaxBody(ex.dest.path)+1), r.ContentLength)
+	if int64(len(body)) > resume.MaxBody(ex.dest.path) {
 		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), ex.upload))
 	} else {
 		ex.command = body
 	}
 	return err
+}
+
+// readBody is io.ReadAll with one allocation for a known length.
+func readBody(r io.Reader, length int64) ([]byte, error) {
+	body := bytes.NewBuffer(make([]byte, 0, max(length, 0)+bytes.MinRead))
+	_, err := body.ReadFrom(r)
+	return body.Bytes(), err
 }

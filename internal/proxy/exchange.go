@@ -46,8 +46,11 @@ type exchange struct {
 
 // RoundTrip sends r to its guest and waits for the response headers. It retries if the guest has moved.
 func (ex *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	if err := ex.bufferCommand(r); err != nil {
-		return nil, err
+	if release, ok := ex.forwarder.continues(&ex.dest, r.Method, r.ContentLength, r.Header); ok {
+		defer release()
+		if err := ex.bufferCommand(r); err != nil {
+			return nil, err
+		}
 	}
 	for {
 		res, wrote, err := ex.send(r)

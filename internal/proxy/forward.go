@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -34,7 +36,8 @@ type forwarder struct {
 	holders      *holders
 	router       router
 	metrics      *metrics
-	commands     atomic.Int64 // see Proxy.Commands
+	commands     atomic.Int64        // see Proxy.Commands
+	uploads      *semaphore.Weighted // see uploadBudget
 	maxResumeAge time.Duration
 	reverse      httputil.ReverseProxy // the settings common to all requests
 }
@@ -49,6 +52,7 @@ func newForwarder(cfg Config, m *metrics) *forwarder {
 		waits:        &waits{router: cfg.Router, guests: g, signatures: cfg.Signatures, timeout: cfg.WaitTimeout, metrics: m},
 		holders:      &holders{server: cfg.Signatures, router: cfg.Router, guests: g, every: recheckEvery, verdicts: make(map[types.Holder]verdict)},
 		router:       cfg.Router,
+		uploads:      semaphore.NewWeighted(uploadBudget),
 		maxResumeAge: maxResumeAge,
 		metrics:      m,
 		reverse:      httputil.ReverseProxy{FlushInterval: -1, ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug)},

@@ -14,19 +14,16 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
-// bufferCommand adds the rest of a command's body to the output of compose. It reports false for other requests and for a longer body.
+// bufferCommand adds the rest of a command's body to the output of compose. It reports false for a longer body, and for a slow client.
 func (t *transit) bufferCommand() (bool, error) {
 	c := t.client
-	if !isCommand(&t.dest, t.request.method, &c.head) || c.head.Length > resume.MaxRequest {
-		return false, nil
-	}
 	if t.body.complete.Load() {
 		return true, nil
 	}
 	buf := buffers.Get()
 	defer buffers.Put(buf)
 	for !t.body.complete.Load() {
-		if len(c.out) > resume.MaxRequest || t.isCut() {
+		if c.head.Length < 0 && len(c.out) > resume.MaxRequest || t.isCut() {
 			return false, nil
 		}
 		c.setDeadline(time.Now().Add(commandBodyWait))
@@ -55,7 +52,7 @@ func (t *transit) exchangeCommand(ctx context.Context) error {
 	if err != nil {
 		return &uploadError{err}
 	}
-	body, err := io.ReadAll(r.Body)
+	body, err := readBody(r.Body, r.ContentLength)
 	if err != nil {
 		return &uploadError{err}
 	}

@@ -88,9 +88,18 @@ func (t *transit) forward(ctx context.Context) *failure {
 		return badRequest(err)
 	}
 	defer f.countCommand(&t.dest, &t.client.head)()
-	buffered, err := t.bufferCommand()
-	if err != nil {
-		return badRequest(err)
+	head := &t.client.head
+	length := head.Length
+	if !head.Chunked {
+		length = max(length, 0)
+	}
+	release, buffered := f.continues(&t.dest, t.request.method, length, head)
+	if buffered {
+		defer release()
+		var err error
+		if buffered, err = t.bufferCommand(); err != nil {
+			return badRequest(err)
+		}
 	}
 	for {
 		err := t.exchange(ctx, buffered)

@@ -1,4 +1,4 @@
-// Package resume continues calls to the guest agent's process service after a broken connection, so that each takes effect once and each
+// Package resume continues calls for the guest agent's processes and files after a broken connection, so that each takes effect once and each
 // byte of output arrives once. Proxies use it on behalf of the SDKs. The CLI and the API's terminals use it themselves.
 //
 // It extends the Connect protocol:
@@ -9,12 +9,14 @@
 //   - In a stream, a mark precedes each event. It contains the offset from which to continue after that event.
 //   - The agent retains output until the caller acknowledges it at AckPath. Socket buffers can hold more than a sandbox could retain, so
 //     the process blocks when Window bytes are unacknowledged.
+//   - An upload is sent again from its start. A download continues with a range request.
 //
 // The agent's side is in package guest.
 package resume
 
 import (
 	"encoding/binary"
+	"net/http"
 	"strings"
 	"time"
 )
@@ -29,8 +31,10 @@ const (
 	// DroppedHeader is the number of requested bytes that the agent no longer has.
 	DroppedHeader = "Cloister-Dropped"
 
-	// Service starts the paths of the calls.
-	Service = "/process.Process/"
+	// Service and FileService start the paths of the calls. FilePath is that of uploads and downloads.
+	Service     = "/process.Process/"
+	FileService = "/filesystem.Filesystem/"
+	FilePath    = "/files"
 	// Prefix starts the path of each request that belongs to an earlier call.
 	Prefix = "/resume"
 	// AckPath acknowledges the output up to OffsetHeader. Without that header, it gives the call up.
@@ -42,6 +46,8 @@ const (
 	Timeout = 2 * time.Minute
 	// MaxRequest is the size of the largest request body that is buffered for another attempt.
 	MaxRequest = 1 << 20
+	// MaxUpload is the same for an upload.
+	MaxUpload = 16 << 20
 )
 
 // An envelope is a byte of flags, a length of four bytes, and a payload. See https://connectrpc.com/docs/protocol#streaming-rpcs.
@@ -67,11 +73,39 @@ func IsStream(path string) bool {
 	return strings.HasSuffix(path, Service+"Start") || strings.HasSuffix(path, Service+"Connect")
 }
 
-// Supports reports whether a POST request can be continued. That excludes StreamInput and gRPC.
-func Supports(path, contentType string) bool {
+// IsFile reports whether a path is that of an upload or a download.
+func IsFile(path string) bool { return strings.HasSuffix(path, FilePath) }
+
+// Split separates the path of a call from what precedes it, such as a proxy's prefix for the sandbox. call is empty for any other path.
+func Split(path string) (base, call string) {
+	at := max(strings.Index(path, Service), strings.Index(path, FileService))
+	switch {
+	case at >= 0:
+		return path[:at], path[at:]
+	case IsFile(path):
+		return strings.TrimSuffix(path, FilePath), FilePath
+	}
+	return path, ""
+}
+
+// Supports reports whether a request can be continued. That excludes StreamInput, WatchDir and gRPC.
+func Supports(method, path, contentType string) bool {
 	contentType, _, _ = strings.Cut(contentType, ";")
-	if IsStream(path) {
+	switch _, call := Split(path); {
+	case call == FilePath:
+		return method == http.MethodGet || method == http.MethodPost
+	case call == "" || method != http.MethodPost:
+		return false
+	case IsStream(call):
 		return contentType == "application/connect+json" || contentType == "application/connect+proto"
 	}
-	return strings.Contains(path, Service) && (contentType == "application/json" || contentType == "application/proto")
+	return contentType == "application/json" || contentType == "application/proto"
+}
+
+// MaxBody returns the size of the largest body with which a call can be continued.
+func MaxBody(path string) int64 {
+	if IsFile(path) {
+		return MaxUpload
+	}
+	return MaxRequest
 }

@@ -42,26 +42,34 @@ type Transport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Method != http.MethodPost || r.Body == nil || r.ContentLength < 0 || r.ContentLength > MaxRequest ||
-		!Supports(r.URL.Path, r.Header.Get("Content-Type")) {
+	if r.Body == nil || r.ContentLength < 0 || r.ContentLength > MaxBody(r.URL.Path) || !Supports(r.Method, r.URL.Path, r.Header.Get("Content-Type")) {
 		return t.Next.RoundTrip(r)
 	}
 	body, err := io.ReadAll(r.Body)
 	if err = errors.Join(err, r.Body.Close()); err != nil {
 		return nil, err
 	}
+	return t.Send(r, body)
+}
+
+// Send is RoundTrip for a request that Supports accepts, and whose body has been read.
+func (t *Transport) Send(r *http.Request, body []byte) (*http.Response, error) {
 	c := &call{Transport: t, request: withBody(r.Clone(r.Context()), body), began: time.Now()}
 	c.request.Header.Set(CallHeader, rand.Text())
 	res, err := c.open(r.Context(), body)
 	if err != nil {
-		if r.Context().Err() != nil {
+		if r.Context().Err() != nil && strings.Contains(r.URL.Path, Service) {
 			c.release(r.Context())
 		}
 		return nil, err
 	}
-	if fromAgent(res) && res.StatusCode == http.StatusOK && IsStream(r.URL.Path) {
+	switch {
+	case !fromAgent(res) || res.StatusCode != http.StatusOK:
+	case IsStream(r.URL.Path):
 		res.Body, res.ContentLength = newStream(r.Context(), c, res.Body), -1
 		res.Header.Del("Content-Length")
+	case r.Method == http.MethodGet:
+		continueDownload(r.Context(), c, res)
 	}
 	res.Header.Del(CallHeader)
 	return res, nil
@@ -82,12 +90,7 @@ func (c *call) open(ctx context.Context, body []byte) (*http.Response, error) {
 	if err == nil && (fromAgent(first) || first.StatusCode < http.StatusBadGateway) || err != nil && c.Final != nil && c.Final(c.request, err) {
 		return first, err
 	}
-	res, lost := c.persist(ctx, func() *http.Request {
-		_, method, _ := strings.Cut(c.request.URL.Path, Service)
-		r := c.followUp(ctx, Prefix+Service+method, body)
-		r.Header.Set(AgeHeader, strconv.FormatInt(time.Since(c.began).Milliseconds(), 10))
-		return r
-	})
+	res, lost := c.persist(ctx, func() *http.Request { return c.repetition(ctx, body) })
 	if lost != nil {
 		return first, err
 	}
@@ -97,10 +100,18 @@ func (c *call) open(ctx context.Context, body []byte) (*http.Response, error) {
 	return res, nil
 }
 
+// repetition returns a request that the agent runs only if it has not done so, and can tell.
+func (c *call) repetition(ctx context.Context, body []byte) *http.Request {
+	_, path := Split(c.request.URL.Path)
+	r := c.followUp(ctx, Prefix+path, body)
+	r.Header.Set(AgeHeader, strconv.FormatInt(time.Since(c.began).Milliseconds(), 10))
+	return r
+}
+
 // followUp returns a further request of the call.
 func (c *call) followUp(ctx context.Context, path string, body []byte) *http.Request {
 	r := c.request.Clone(ctx)
-	base, _, _ := strings.Cut(r.URL.Path, Service)
+	base, _ := Split(r.URL.Path)
 	r.URL.Path, r.URL.RawPath = base+path, ""
 	return withBody(r, body)
 }
