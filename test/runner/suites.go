@@ -82,7 +82,7 @@ func engineParts() []part {
 		{tier: tierIntegration, paths: hosts("container_"), timeout: hostTimeout},
 		{
 			tier: tierFull, paths: []string{"internal/engine/container", "test/hosts/cgroup2"}, tag: emulated, weight: twoCPUs, timeout: 70 * time.Minute,
-			tests: []string{"TestThousandCycles", "TestContainersOnV2"},
+			tests: []string{"TestThousandCycles", "TestContainersOnV2", "TestContainersUnderAppArmor"},
 		},
 		{
 			tier: tierFull, paths: []string{"test/kvm", "test/hosts/cgroup2/cluster_*"}, tag: emulated, nested: "kvm",

@@ -49,10 +49,10 @@ func runLabTest(t *testing.T, pkg, test string, programs ...string) {
 }
 
 // labSystem creates a root file system with the tools that the harness runs.
-func labSystem(t *testing.T, m *emulator.Machine) string {
+func labSystem(t *testing.T, m *emulator.Machine, more ...string) string {
 	t.Helper()
 	root := m.File("root")
-	emulator.System(t, root, strings.Fields("base-files bash coreutils dash e2fsprogs grep iproute2 kmod libc-bin mount netbase nftables procps runc sed util-linux xfsprogs")...)
+	emulator.System(t, root, append(more, strings.Fields("base-files bash coreutils dash e2fsprogs grep iproute2 kmod libc-bin mount netbase nftables procps runc sed util-linux xfsprogs")...)...)
 	emulator.Output(t, root, "cp", "-r", m.Modules(), "lib")
 	emulator.Output(t, root, "chroot", ".", "sh", "-ec", `depmod "$(ls /lib/modules)"; rm -rf /var/run; ln -s /run /var/run; echo 127.0.0.1 localhost >/etc/hosts`)
 	return root
