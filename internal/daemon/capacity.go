@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,12 +40,27 @@ func capacityOf(cfg *config.Config) (types.Resources, int64, error) {
 		return types.Resources{}, 0, errdefs.Invalidf("this host has %d MiB of memory and reserved-memory is %s, so no sandbox of %s fits: lower reserved-memory or sandbox-memory",
 			total>>20, cfg.ReservedMemory.String(), cfg.SandboxMemory.String())
 	}
+	if free/2 < int64(cfg.ReservedDisk) { // otherwise a restart during one project's shortage would stop the others
+		text, _ := os.ReadFile(mostFreePath(cfg))            // a new node has none
+		earlier, _ := strconv.ParseInt(string(text), 10, 64) // likewise
+		free = max(free, earlier)
+	}
 	disk := free - int64(cfg.ReservedDisk)
 	return types.Resources{
 		MilliCPU:    int64(float64(runtime.NumCPU()) * 1000 * cfg.OvercommitCPU),
 		MemoryBytes: int64(float64(memory) * cfg.OvercommitMemory),
 		DiskBytes:   int64(float64(max(disk, 0)) * cfg.OvercommitDisk),
 	}, memory, nil
+}
+
+// mostFreePath names the file with the free disk space from which the node last derived its capacity, in bytes.
+func mostFreePath(cfg *config.Config) string { return filepath.Join(cfg.DataDir, "node", "most-free") }
+
+// remember records that space, unless the disk is near a shortage.
+func (m *diskMonitor) remember(free int64) {
+	if free/2 >= int64(m.cfg.ReservedDisk) {
+		_ = os.WriteFile(mostFreePath(m.cfg), strconv.AppendInt(nil, free, 10), 0o600) // without it, a start measures again
+	}
 }
 
 // diskMonitor compares the node's free disk space with reserved-disk and with the node's capacity. It is safe for concurrent use.
@@ -173,6 +189,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	growth := time.NewTicker(loopfs.GrowInterval)
 	defer growth.Stop()
 	datadir.RefillSpare(m.cfg.DataDir)
+	m.remember(m.free())
 	for {
 		select {
 		case <-ctx.Done():
@@ -186,6 +203,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 		datadir.RefillSpare(m.cfg.DataDir)
 		now, _, err := capacityOf(m.cfg)
 		if err == nil && now.DiskBytes > jr.Totals().Capacity.DiskBytes {
+			m.remember(m.free())
 			err = jr.RaiseCapacity(ctx, now)
 		}
 		if err != nil && ctx.Err() == nil {

@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/daemon/config"
@@ -11,5 +13,22 @@ func TestVolumesExcludeReservedDisk(t *testing.T) {
 	m := &diskMonitor{cfg: &config.Config{DataDir: t.TempDir(), ReservedDisk: 1 << 60}}
 	if free, err := m.freeForVolumes(m.cfg.DataDir); err != nil || free >= 0 {
 		t.Errorf("%d bytes, %v", free, err)
+	}
+}
+
+func TestRestartInAShortageRetainsTheDiskCapacity(t *testing.T) {
+	cfg := config.Default()
+	cfg.DataDir, cfg.Storage, cfg.ReservedDisk = t.TempDir(), "dir", 1<<20
+	const earlier = 1 << 52
+	if err := os.Mkdir(filepath.Join(cfg.DataDir, "node"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	(&diskMonitor{cfg: cfg}).remember(earlier)
+	if got, _, err := capacityOf(cfg); err != nil || got.DiskBytes >= earlier {
+		t.Errorf("with ample space: %d bytes, %v; want the capacity of what is free now", got.DiskBytes, err)
+	}
+	cfg.ReservedDisk = earlier / 2
+	if got, _, err := capacityOf(cfg); err != nil || got.DiskBytes != int64(earlier/2*cfg.OvercommitDisk) {
+		t.Errorf("in a shortage: %d bytes, %v; want the capacity from before", got.DiskBytes, err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -291,4 +292,29 @@ func TestLargeUploadTakesOnlyItsSize(t *testing.T) {
 	u := newTenant(t, d, "ours", 300<<20)
 	leaveFree(t, d.DataDir()+"/node", 2<<30+400<<20)
 	u.must(u.cli(t.Context(), "volume", "cp", u.dir+"/random", "data:/large"))
+}
+
+// TestVolumeWriterSparesTheReserve appends to a large file, for which XFS would preallocate its size again. The daemon then restarts.
+func TestVolumeWriterSparesTheReserve(t *testing.T) {
+	const reserve = 400 << 20
+	d := harness.Start(t, "--storage", "image", "--storage-size", "1GiB", "--reserved-disk", "400MiB", "--sandbox-disk", "1GiB", "--pool-min", "0", "--pool-max", "0")
+	greedy, neighbor := newTenant(t, d, "greedy", 1), newTenant(t, d, "neighbor", 1)
+	id := neighbor.start(client.CreateSandboxRequest{}, "true")
+	writer := greedy.start(client.CreateSandboxRequest{Volumes: []client.VolumeMount{{Volume: "data", Path: "/data"}}},
+		"(sleep 3; head -c 400M /dev/zero; while head -c 4M /dev/zero; do sleep 0.3; done) </dev/null >/data/large 2>/dev/null &")
+	eventually(t, 3*time.Minute, func() error {
+		s, err := greedy.GetSandbox(t.Context(), writer)
+		if err == nil && !strings.Contains(s.Reason, "volumes: data") {
+			err = fmt.Errorf("the writer is %s (%s); want it frozen for its volume", s.State, s.Reason)
+		}
+		return err
+	})
+	if free := freeIn(t, filepath.Join(d.DataDir(), "node")); free < reserve*2/3 {
+		t.Errorf("%d MiB of the reserve are left", free>>20)
+	}
+	d.Signal(syscall.SIGTERM)
+	d.Up()
+	eventually(t, time.Minute, func() error { return neighbor.cli(t.Context(), "sandbox", "pause", id) })
+	neighbor.must(neighbor.cli(t.Context(), "sandbox", "resume", id))
+	neighbor.trial()
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -126,7 +127,15 @@ func (s *shortage) stop(ctx context.Context, u pressure.Usage, cause types.Cause
 		return
 	}
 	text := fmt.Sprintf("%s, and sandbox %s, which has %d MiB, was taking more", why, in.id, u.Bytes>>20)
-	build := in.record().BuildID
+	r := in.record()
+	if cause == types.CauseLowDisk && len(r.Volumes) > 0 {
+		var names []string
+		for _, m := range r.Volumes {
+			names = append(names, m.Name)
+		}
+		text += "; it may have filled one of its volumes: " + strings.Join(names, ", ")
+	}
+	build := r.BuildID
 	if build != "" || in.saving.Load() { // the guest runs during parts of a save
 		in.interrupt(errdefs.Unavailablef("%s", text))
 	}

@@ -349,7 +349,8 @@ func (s Disk) mount(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = dev.Close() }() // the mount keeps the device open
-	err = unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "")
+	// By default, XFS preallocates up to a growing file's size. One write could then take most of reserved-disk.
+	err = unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "allocsize=1m")
 	switch {
 	case errors.Is(err, unix.ENODEV):
 		return errdefs.Unsupportedf("this kernel has no XFS: load the module xfs, or use --storage dir")
