@@ -54,3 +54,15 @@ func TestViewerErrorNamesMissingPermission(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestKeyWithALifetimeSaysSo(t *testing.T) {
+	if r := newWorld(t).do("key", "create", "brief", "--role", "viewer", "--ttl", "1h"); !strings.Contains(r.err, "and expires at 2") {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestTinyCPUQuotaDoesNotRemoveTheLimit(t *testing.T) {
+	if r := newWorld(t).do("project", "quota", "default", "--cpus", "0.0004"); r.code != exitUsage {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,7 +1,7 @@
 package command
 
 import (
-	"errors"
+	"fmt"
 	"strconv"
 
 	"github.com/spf13/pflag"
@@ -18,15 +18,18 @@ func (p *cpuFlag) Type() string { return "number" }
 // Set parses the value. It rejects 0, which the API would read as the template's default.
 func (p *cpuFlag) Set(text string) error {
 	n, err := strconv.ParseFloat(text, 64)
-	if err != nil || !(n > 0 && n <= MaxCPUs) {
-		return errors.New("must be a number of CPUs, such as 2 or 0.5")
+	if err != nil || !(n >= MinCPUs && n <= MaxCPUs) {
+		return fmt.Errorf("must be a number of CPUs, such as 2 or 0.5, and at most %d", MaxCPUs)
 	}
 	*p = cpuFlag(n)
 	return nil
 }
 
-// MaxCPUs is a sanity limit, far above any real host.
-const MaxCPUs = 1 << 20
+// MinCPUs is the API's unit; less would be rounded to 0. MaxCPUs is its limit, far above any real host.
+const (
+	MinCPUs = 0.001
+	MaxCPUs = 1_000_000
+)
 
 // CPUVar adds the --cpus flag.
 func CPUVar(f *pflag.FlagSet, at *float64, usage string) {

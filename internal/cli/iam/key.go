@@ -83,6 +83,8 @@ func (a iamCommands) keyCreate() *cobra.Command {
 // describeOwner describes the owner and lifetime of a new key. named is the value of --user.
 func describeOwner(k *client.CreatedKey, named string) string {
 	switch {
+	case k.User == "" && !k.ExpiresAt.IsZero():
+		return "The key belongs to project " + cmp.Or(k.Project, command.DefaultProject) + " and expires at " + k.ExpiresAt.UTC().Format(time.RFC3339) + "."
 	case k.User == "":
 		return "The key belongs to project " + cmp.Or(k.Project, command.DefaultProject) + " and is valid until it is revoked."
 	case named != "":

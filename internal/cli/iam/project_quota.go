@@ -37,8 +37,8 @@ func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req 
 				*to = &n
 			}
 		}
-		if !(cpu >= 0 && cpu <= command.MaxCPUs) {
-			return &command.UsageError{Err: fmt.Errorf("--cpus %v: must be a number of CPUs, such as 8 or 0.5, or 0 for no limit", cpu)}
+		if cpu != 0 && !(cpu >= command.MinCPUs && cpu <= command.MaxCPUs) {
+			return &command.UsageError{Err: fmt.Errorf("--cpus %v: must be a number of CPUs, such as 8 or 0.5, from %v to %d, or 0 for no limit", cpu, command.MinCPUs, command.MaxCPUs)}
 		}
 		memoryBytes, err := command.ParseSize("--memory", memory)
 		if err != nil {
