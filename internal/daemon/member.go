@@ -35,6 +35,8 @@ type memberRole struct {
 	calls    leader.Calls
 	// group is set for the node and the proxy of one of several servers. That server issues their certificates and finds their leader.
 	group *groupRole
+	// denial is set for a node. It explains why the server rejects its registration.
+	denial func() string
 
 	// For a node that accepts direct connections: its listener, its link server and its advertised address.
 	direct     net.Listener
@@ -235,9 +237,13 @@ func (m *memberRole) start(ctx context.Context, loops *errgroup.Group) {
 
 // membership returns the member's identity and connection state.
 func (m *memberRole) membership() cluster.Membership {
+	rejection := join.RejectionReason(m.link.Err())
+	if rejection == "" && m.denial != nil {
+		rejection = m.denial()
+	}
 	return cluster.Membership{
 		Member: m.identity.Member(), Name: m.choices.Name, ClusterID: m.identity.ClusterID(), Servers: m.servers(),
-		Connected: m.link.Connected(), Rejection: join.RejectionReason(m.link.Err()), ExpiresAt: m.identity.Expires(), OnServer: m.group != nil,
+		Connected: m.link.Connected(), Rejection: rejection, ExpiresAt: m.identity.Expires(), OnServer: m.group != nil,
 	}
 }
 

@@ -98,6 +98,10 @@ func TestContainerEngine(t *testing.T) {
 		}
 	}
 
+	if out := l.evals("schedule", "explain"); strings.Contains(out, "dedicated") {
+		t.Errorf("the explanation is for another project:\n%s", out)
+	}
+
 	t.Log("a command that exhausts the memory dies alone")
 	l.refused("out of memory", "--project", "evals", "sandbox", "exec", id, "tail /dev/zero")
 
@@ -140,6 +144,12 @@ func TestContainerEngine(t *testing.T) {
 
 	t.Log("only an administrator ends the dedication")
 	l.trusted.Signal(syscall.SIGTERM)
+	other := l.Lab.Machine("other")
+	other.Start(append([]string{"join", l.Server.Addr.String(), "--token", l.Token("node", "--allow", "evals").Text, "--container-projects", "web"}, l.Flags()...)...)
+	l.Wait("the rejection in the node's status", func(ctx context.Context) bool {
+		out, _ := other.CLI(ctx, "status")
+		return strings.Contains(out, "cloister node allow")
+	})
 	l.trusted.Start(append([]string{"node"}, fastFailureFlags()...)...)
 	l.Wait("the node without its setting", func(ctx context.Context) bool {
 		n, err := l.Node(ctx, l.trusted)

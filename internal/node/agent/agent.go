@@ -49,6 +49,7 @@ type Agent struct {
 	cordoned             atomic.Bool               // the server schedules no new sandboxes on the node
 	serverHonorsProjects atomic.Bool               // the server sends only the data of cfg.Projects
 	serverExpiryUntil    atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
+	denial               atomic.Pointer[string]    // why the primary server has denied the last registration
 	wakes                atomic.Pointer[[]string]  // paused sandboxes whose resume the next report requests
 }
 

@@ -3,8 +3,11 @@ package agent
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
+
+	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -56,6 +59,9 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
 	resp, err := a.server.Register(ctx, req)
+	if a.primary {
+		a.recordDenial(err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -109,4 +115,20 @@ func (a *reporter) takeSettings(resp *nodev1.RegisterResponse) {
 	if a.guests.sentries != nil {
 		a.guests.sentries.Trust(resp.GetTrustedSentries())
 	}
+}
+
+func (a *Agent) recordDenial(err error) {
+	if e, ok := errors.AsType[*connect.Error](err); ok && e.Code() == connect.CodePermissionDenied {
+		a.denial.Store(new("the server rejects this node: " + e.Message()))
+	} else if err == nil {
+		a.denial.Store(nil)
+	}
+}
+
+// Denial explains why the server does not let the node register, or returns "".
+func (a *Agent) Denial() string {
+	if why := a.denial.Load(); why != nil {
+		return *why
+	}
+	return ""
 }

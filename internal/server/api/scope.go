@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 )
 
@@ -14,10 +15,11 @@ import (
 // reach another project's. Cluster routes are not limited.
 func (e *edge) scope(op *operation) (context.Context, error) {
 	ctx := op.request.Context()
-	if op.route.Permission.AboutCluster() {
+	asked := op.request.Header.Get(client.ProjectHeader)
+	selects := op.route.Flags&httpio.ForProject != 0 && asked != "" && asked != types.AllProjects && op.permissions.Has(rbac.AdminCluster)
+	if op.route.Permission.AboutCluster() && !selects {
 		return ctx, nil
 	}
-	asked := op.request.Header.Get(client.ProjectHeader)
 	if err := op.checkProject(); err != nil {
 		return nil, err
 	}

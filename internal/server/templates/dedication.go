@@ -43,7 +43,7 @@ func (x *index) isSharedID(id types.TemplateID) bool {
 func (ts *templates) checkProducer(ctx context.Context, t *types.Template, b *types.Build) error {
 	if p := types.ScopeOf(ctx).Project(); isShared(t) && !ts.cluster.Nodes.Trusts(p, b.OnlyFor) {
 		return errdefs.Conflictf("template %q comes from a dedicated node that does not serve project %s: build it in this project, "+
-			"or have its owner build it again on a node that is not dedicated", NameFor(*t, string(t.ID)), p)
+			"or have its owner build it again on a node that is not dedicated, with `--engine gvisor` if it is a container", NameFor(*t, string(t.ID)), p)
 	}
 	return nil
 }

@@ -73,6 +73,8 @@ const (
 	Ticket
 	// VMCredential means that the route also accepts a credential of the VM that {id} names.
 	VMCredential
+	// ForProject marks a route about the cluster for which an administrator may select a project.
+	ForProject
 	// ParticipantWorkshop means that the route also accepts the token of a participant of the workshop that {id} names.
 	ParticipantWorkshop
 	// ParticipantGuest means that the route also accepts the token of the participant whose sandbox or VM {id} names.

@@ -41,7 +41,7 @@ func schedulerRoutes(s *server.Server) []httpio.Route {
 			Responses: httpio.OK[client.Scheduler](),
 		},
 		{
-			Method: "POST", Path: "/v1/schedule/explain", Handle: h.explain, Permission: rbac.ViewCluster, Flags: httpio.ReadOnly,
+			Method: "POST", Path: "/v1/schedule/explain", Handle: h.explain, Permission: rbac.ViewCluster, Flags: httpio.ReadOnly | httpio.ForProject,
 			ID: "explainSchedule", Summary: "Explain which nodes could run a sandbox, and why the others cannot.",
 			Description: "Nothing is created.",
 			Request:     httpio.JSONBody[client.ExplainScheduleRequest]().OrEmpty(), Responses: httpio.OK[client.Schedule](), Errors: []int{400, 404},
