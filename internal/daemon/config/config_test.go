@@ -158,16 +158,6 @@ func TestPlacementCount(t *testing.T) {
 	}
 }
 
-func TestRedacted(t *testing.T) {
-	c, err := load(t, nil, "--registry-password", "hush")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if text := c.Redacted(); strings.Contains(text, "hush") || !strings.Contains(text, "pool-max: 32") {
-		t.Errorf("redacted settings: %s", text)
-	}
-}
-
 func TestGeneratedFiles(t *testing.T) {
 	var names strings.Builder
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)

@@ -8,24 +8,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-const redacted = "[redacted]"
-
-// Redacted returns every setting with its value, in declaration order, with secrets redacted.
-func (c *Config) Redacted() string {
-	set := pflag.NewFlagSet("settings", pflag.ContinueOnError)
-	shown := *c
-	shown.register(set)
-	var b strings.Builder
-	for field := range fields() {
-		value := strings.Join(values(set.Lookup(field.Get("name"))), ",")
-		if field.Get("secret") != "" && value != "" {
-			value = redacted
-		}
-		fmt.Fprintf(&b, "%s: %s\n", field.Get("name"), value)
-	}
-	return b.String()
-}
-
 // Reference returns the content of docs/reference/config.md.
 func Reference() string {
 	set := pflag.NewFlagSet("settings", pflag.ContinueOnError)

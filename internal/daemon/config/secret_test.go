@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 )
 
@@ -58,13 +61,14 @@ func TestExamplesHaveTheDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	settings := cmp.Options{cmpopts.IgnoreUnexported(config.Config{}), cmpopts.EquateEmpty()}
 	got, err := load(t, nil, "--config", write(t, strings.Join(uncommented(config.Example()), "\n")))
-	if err != nil || got.Redacted() != want.Redacted() {
-		t.Errorf("%v; settings:\n%v\nwant:\n%s", err, got, want.Redacted())
+	if diff := cmp.Diff(want, got, settings); err != nil || diff != "" {
+		t.Errorf("%v; settings (-want +got):\n%s", err, diff)
 	}
 	got, err = load(t, uncommented(config.EnvironmentExample()))
-	if err != nil || got.Redacted() != want.Redacted() {
-		t.Errorf("%v; variables:\n%v\nwant:\n%s", err, got, want.Redacted())
+	if diff := cmp.Diff(want, got, settings); err != nil || diff != "" {
+		t.Errorf("%v; variables (-want +got):\n%s", err, diff)
 	}
 	if _, err := load(t, nil, "--config", write(t, config.Example())); err != nil {
 		t.Errorf("load the unmodified example: %v", err)

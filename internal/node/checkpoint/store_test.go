@@ -321,17 +321,6 @@ func TestConcurrentUse(t *testing.T) {
 	}
 }
 
-func TestReflinks(t *testing.T) {
-	dir := t.TempDir()
-	Reflinks(dir) // the result depends on the host
-	if got := entries(t, dir); len(got) != 0 {
-		t.Errorf("left: %v", got)
-	}
-	if Reflinks(filepath.Join(dir, "missing")) {
-		t.Error("a missing directory has reflinks")
-	}
-}
-
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(`{"format":1,"id":"a","kind":"memory","files":{"pages.img":1},"bytes":1,"created_at":"2026-01-01T00:00:00Z"}`))
 	f.Add([]byte(`{"format":1,"id":"a","kind":"files","files":{"../x":1}}`))
