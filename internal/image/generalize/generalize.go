@@ -12,6 +12,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
 // Tool runs a program of e2fsprogs with the scratch file as its last argument. It returns the combined output and the exit code.
@@ -59,15 +61,10 @@ func Disk(ctx context.Context, disk, scratch *os.File, run Tool) error {
 
 // copyData copies a part of a file, except its holes, to an offset in another.
 func copyData(to *os.File, offset int64, from *os.File, part extent) error {
-	for at := part.start; ; {
-		start, err := from.Seek(at, unix.SEEK_DATA)
-		if errors.Is(err, unix.ENXIO) || start >= part.end() {
+	return sparse.Extents(from, part.end(), func(at, length int64) error {
+		start, end := max(at, part.start), min(at+length, part.end())
+		if start >= end {
 			return nil
-		} else if err != nil {
-			return err
-		}
-		if at, err = from.Seek(start, unix.SEEK_HOLE); err != nil {
-			return err
 		}
 		if _, err := from.Seek(start, io.SeekStart); err != nil {
 			return err
@@ -75,8 +72,7 @@ func copyData(to *os.File, offset int64, from *os.File, part extent) error {
 		if _, err := to.Seek(offset+start-part.start, io.SeekStart); err != nil {
 			return err
 		}
-		if _, err := io.CopyN(to, from, min(at, part.end())-start); err != nil { // uses reflinks if it can
-			return err
-		}
-	}
+		_, err := io.CopyN(to, from, end-start) // uses reflinks if it can
+		return err
+	})
 }

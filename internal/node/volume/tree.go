@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
+	"github.com/cloister-dev/cloister/internal/lib/sparse"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
@@ -384,10 +385,8 @@ func (t *treeReceiver) contents(f *os.File, h *tar.Header, from io.Reader) error
 		if err != nil {
 			return errdefs.Invalidf("the stream was interrupted: %v", err)
 		}
-		if slices.ContainsFunc(t.buf[:n], func(b byte) bool { return b != 0 }) {
-			if _, err := f.WriteAt(t.buf[:n], at); err != nil {
-				return err
-			}
+		if _, err := sparse.WriteAt(f, t.buf[:n], at); err != nil {
+			return err
 		}
 		at += int64(n)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -53,6 +54,26 @@ func TestTreeToAnotherNode(t *testing.T) {
 	}
 	if diff := cmp.Diff(describeTree(t, files), describeTree(t, there)); diff != "" {
 		t.Errorf("(-sent +received):\n%s", diff)
+	}
+}
+
+// TestTreeRetainsSmallHoles checks that a file does not need more disk space after a move.
+func TestTreeRetainsSmallHoles(t *testing.T) {
+	k := newTestManager(t)
+	from, files := k.createTestVolume(t)
+	to, there := k.createTestVolume(t)
+	want := bytes.Repeat(append([]byte{1}, make([]byte, 128<<10-1)...), 32)
+	if err := os.WriteFile(filepath.Join(files, "sparse"), want, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	k.serveFileRequest(t, "PUT", string(to)+"/tree?exact=true", k.serveFileRequest(t, "GET", string(from)+"/tree?exact=true", &bytes.Buffer{}).Body)
+	var st syscall.Stat_t
+	got, err := os.ReadFile(filepath.Join(there, "sparse"))
+	if err = errors.Join(err, syscall.Stat(filepath.Join(there, "sparse"), &st)); err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("the copy differs: %d bytes, %v", len(got), err)
+	}
+	if used := st.Blocks * 512; used > int64(len(want))/2 {
+		t.Errorf("the copy uses %d bytes for %d, which are mostly zeros", used, len(want))
 	}
 }
 

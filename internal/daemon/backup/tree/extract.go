@@ -113,26 +113,19 @@ func (x *Extractor) addPiece(h *tar.Header, content io.Reader) error {
 	if sparse.Reflink(x.file, at, from, sourceAt, length) == nil {
 		return nil
 	}
-	_, err = io.CopyN(&holeWriter{x.file, at}, io.NewSectionReader(from, sourceAt, length), length)
+	_, err = io.CopyN(io.NewOffsetWriter(holeWriter{x.file}, at), io.NewSectionReader(from, sourceAt, length), length)
 	return err
 }
 
 func (x *Extractor) write(at int64, content io.Reader) error {
-	_, err := io.Copy(&holeWriter{x.file, at}, content)
+	_, err := io.Copy(io.NewOffsetWriter(holeWriter{x.file}, at), content)
 	return err
 }
 
 // holeWriter leaves holes in place of zeros.
-type holeWriter struct {
-	file *os.File
-	at   int64
-}
+type holeWriter struct{ file *os.File }
 
-func (w *holeWriter) Write(p []byte) (int, error) {
-	n, err := sparse.WriteAt(w.file, p, w.at)
-	w.at += int64(n)
-	return n, err
-}
+func (w holeWriter) WriteAt(p []byte, at int64) (int, error) { return sparse.WriteAt(w.file, p, at) }
 
 func (x *Extractor) closeFile() error {
 	f := x.file
