@@ -12,6 +12,19 @@ type Certificates struct {
 	Stage        string        `json:"stage,omitempty"`
 	Waiting      []string      `json:"waiting,omitempty"`
 	Certificates []Certificate `json:"certificates"`
+	// Public is nil unless acme or tls-cert is set. Servers before 0.5 do not report it.
+	Public *PublicCertificate `json:"public,omitempty"`
+}
+
+// PublicCertificate describes the certificate that the API and the proxy present to clients.
+type PublicCertificate struct {
+	// Source is the setting that supplies it: "acme" or "tls-cert". With tls-cert, it is the leader's file.
+	Source string `json:"source"`
+	Name   string `json:"name"`
+	// ExpiresAt is zero if there is no certificate.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Warning reports a missing or expiring certificate, and the error of the last attempt to replace it. Otherwise it is empty.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Certificate describes the certificate of the CA, the server or a member.
@@ -37,7 +50,7 @@ type RotateCARequest struct {
 	Finish bool `json:"finish,omitempty"`
 }
 
-// ListCertificates returns the certificates with which the cluster's hosts authenticate each other.
+// ListCertificates returns the certificates with which the cluster's hosts authenticate each other, and the public certificate.
 func (c *Client) ListCertificates(ctx context.Context) (Certificates, error) {
 	return get[Certificates](ctx, c, "/v1/certificates")
 }

@@ -138,6 +138,12 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 		if s.issuer, err = acme.NewIssuer(d.cfg, s.store.Documents(acme.DocumentKind), d.log); err != nil {
 			return nil, err
 		}
+		s.issuer.OnFailure = func(ctx context.Context, reason string) {
+			s.Cluster.Emit(ctx, cluster.Event{Type: "certificate_failed", Message: "cannot obtain or renew the public certificate: " + reason})
+		}
+	}
+	if d.cfg.ACME || d.cfg.TLSCert != "" {
+		s.PublicCertificate = d.describePublicCertificate
 	}
 	s.Logs, s.Backups = s.logs, s.backups
 	return s, s.buildHub(ctx)

@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
+	"github.com/cloister-dev/cloister/internal/server"
 )
 
 // security is the TLS policy of the API and proxy listeners.
@@ -77,6 +78,23 @@ func (d *daemon) buildPublicCertificate(context.Context) (err error) {
 	d.publicCert = acme.NewMirror(source, d.path(localca.Dir, "acme.json"), d.log)
 	d.metrics.MustRegister(d.publicCert.Collector())
 	return errors.Join(err, os.MkdirAll(d.path(localca.Dir), 0o700))
+}
+
+// describePublicCertificate describes the certificate from ACME, or else the one in the file tls-cert.
+func (d *daemon) describePublicCertificate() server.PublicCertificate {
+	out := server.PublicCertificate{Source: "tls-cert", Name: "*." + socket.Hostname(proxyDomain(d.cfg))}
+	var cert *tls.Certificate
+	if d.publicCert != nil {
+		out.Source, out.Failure, cert = "acme", d.publicCert.Failure(), d.publicCert.Certificate()
+	} else if pair, err := tls.LoadX509KeyPair(d.cfg.TLSCert, d.cfg.TLSKey); err != nil {
+		out.Failure = err.Error()
+	} else {
+		cert = &pair
+	}
+	if cert != nil {
+		out.NotBefore, out.NotAfter = cert.Leaf.NotBefore, cert.Leaf.NotAfter
+	}
+	return out
 }
 
 // isLoopbackConn reports whether a connection arrived on loopback.

@@ -186,6 +186,8 @@ type Server struct {
 	// Logs and Backups are set by the daemon of a server, and nil on a node.
 	Logs    Logs
 	Backups Backups
+	// PublicCertificate is set by the daemon of a server that has one.
+	PublicCertificate func() PublicCertificate
 }
 
 // New returns a Server with the stored nodes and an empty sandbox index. It reads the store and starts no goroutines.

@@ -63,6 +63,9 @@ func TestPublicCertificate(t *testing.T) {
 		return err == nil && all.FaultTolerance == 1
 	})
 	same(c.Servers...)
+	if out, _ := c.Others(c.Leader())[0].CLI(t.Context(), "doctor"); !strings.Contains(out, "*."+domain+" is valid until") {
+		t.Errorf("doctor omits the certificate on a standby:\n%s", out)
+	}
 	leader := c.Leader()
 	leader.Kill()
 	c.Leader(c.Others(leader)...)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"time"
@@ -21,11 +22,14 @@ func overdueRenewal(m *client.Membership) string {
 	return ", and no server is reachable to renew it: restore the connection, or rejoin with a new token if it expired over a week ago"
 }
 
-// certificateRows lists the cluster's certificates whose renewal is overdue. Older servers cannot list certificates.
+// certificateRows lists the public certificate, and the internal ones whose renewal is overdue. Older servers cannot list certificates.
 func certificateRows(ctx context.Context, w io.Writer, api *client.Client) {
 	all, err := api.WithAccessCheck().ListCertificates(ctx) // an implicit request; a denial must not be audited
 	if err != nil {
 		return
+	}
+	if p := all.Public; p != nil {
+		command.Row(w, "certificate", "for "+p.Name+" "+cmp.Or(p.Warning, command.Expiry(p.ExpiresAt)))
 	}
 	for _, one := range all.Certificates {
 		if one.Warning != "" {

@@ -25,9 +25,10 @@ const (
 func (cc clusterCommands) certList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
-		Short: "List the cluster's internal certificates",
-		Long: "List the certificates of the cluster CA, the server and the joined hosts, with their expiry.\n\n" +
-			"Certificates renew automatically. If a renewal is overdue, the last column shows why and what to do.",
+		Short: "List the cluster's certificates",
+		Long: "List the certificates of the cluster CA, the server and the joined hosts, with their expiry. With the\n" +
+			"setting acme or tls-cert, the public certificate is listed too.\n\n" +
+			"All but tls-cert renew automatically. If a renewal is overdue, the last column shows why.",
 		Example: "  cloister cert ls",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -49,6 +50,13 @@ func (cc clusterCommands) printCertificates(all client.Certificates) error {
 		command.Row(w, "ROLE", "ID", "NAME", "UNTIL", "")
 		for _, one := range all.Certificates {
 			command.Row(w, one.Role, one.ID, clientconn.Printable(one.Name), one.ExpiresAt.UTC().Format(time.DateTime), one.Warning)
+		}
+		if p := all.Public; p != nil {
+			until := "-"
+			if !p.ExpiresAt.IsZero() {
+				until = p.ExpiresAt.UTC().Format(time.DateTime)
+			}
+			command.Row(w, "public", p.Source, p.Name, until, p.Warning)
 		}
 		if all.Stage != "" {
 			_, _ = fmt.Fprintln(w, "\n"+stageText(all))

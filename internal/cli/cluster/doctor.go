@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/installer/smoke"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -167,7 +168,7 @@ func approvalFindings(cfg *config.Config) []preflight.Finding {
 	return []preflight.Finding{f}
 }
 
-// certificateFindings returns findings about overdue certificates, from the local daemon. It returns nil if no daemon is running.
+// certificateFindings returns findings about the ACME certificate and overdue internal ones. It returns nil if no daemon is running.
 func certificateFindings(ctx context.Context, dataDir string) []preflight.Finding {
 	own := client.NewLocal(filepath.Join(dataDir, "cloister.sock"))
 	defer own.Close()
@@ -186,6 +187,9 @@ func certificateFindings(ctx context.Context, dataDir string) []preflight.Findin
 		return nil
 	}
 	var out []preflight.Finding
+	if all.Public != nil && all.Public.Source == "acme" { // the preflight checks this host's tls-cert
+		out = append(out, smoke.EvalCertificate(all.Public, preflight.LevelFail))
+	}
 	for _, one := range all.Certificates {
 		if one.Warning != "" {
 			out = append(out, preflight.Finding{

@@ -1,7 +1,7 @@
 // Package acme obtains and renews the cluster's wildcard certificate from a public CA.
 //
-// Only the leader runs an Issuer. It publishes the certificate and the pending DNS challenges as one document in the store. Each server and
-// proxy polls that document with a Mirror.
+// Only the leader runs an Issuer. It publishes the certificate, the pending DNS challenge and the last error as one document in the store.
+// Each server and proxy polls that document with a Mirror.
 package acme
 
 import (
@@ -33,6 +33,8 @@ type Issuer struct {
 	CheckInterval time.Duration
 	// DNSPort is the port of the zone's authoritative servers.
 	DNSPort string
+	// OnFailure, if set, receives the first of consecutive failures.
+	OnFailure func(ctx context.Context, reason string)
 
 	cfg   *config.Config
 	docs  Documents
@@ -89,6 +91,12 @@ func (i *Issuer) newManager(ctx context.Context) (*certmagic.Cache, *certmagic.C
 		GetConfigForCert: func(certmagic.Certificate) (*certmagic.Config, error) { return magic, nil }, RenewCheckInterval: i.CheckInterval, Logger: log,
 	})
 	magic = certmagic.New(cache, certmagic.Config{Storage: &storage{docs: i.docs}, Logger: log, DisableStorageCheck: true, OCSP: certmagic.OCSPConfig{DisableStapling: true}})
+	magic.OnEvent = func(_ context.Context, event string, data map[string]any) error {
+		if event == "cert_failed" && ctx.Err() == nil {
+			i.publishFailure(ctx, fmt.Sprintf("%.1000v", data["error"]))
+		}
+		return nil
+	}
 	issuer := certmagic.ACMEIssuer{CA: i.cfg.ACMEDirectory, Email: i.cfg.ACMEEmail, Agreed: true, TrustedRoots: i.roots, DNS01Solver: ownServers{i}, Logger: log}
 	issuer.HTTPProxy = envproxy.For
 	if provider := providerOf(i.cfg); provider != nil {
@@ -108,7 +116,21 @@ func (i *Issuer) publish(ctx context.Context, cert *certmagic.Certificate) error
 	for _, der := range cert.Certificate.Certificate {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
-	return i.update(ctx, func(s *state) { s.PEM = text })
+	return i.update(ctx, func(s *state) {
+		if !bytes.Equal(s.PEM, text) { // a new leader publishes the old certificate again
+			s.PEM, s.Failure = text, ""
+		}
+	})
+}
+
+func (i *Issuer) publishFailure(ctx context.Context, reason string) {
+	first := false
+	if err := i.update(ctx, func(s *state) { first, s.Failure = s.Failure == "", reason }); err != nil {
+		i.log.WarnContext(ctx, "cannot store the error of the public certificate", slog.Any("err", err))
+	}
+	if first && i.OnFailure != nil {
+		i.OnFailure(ctx, reason)
+	}
 }
 
 func (i *Issuer) update(ctx context.Context, change func(*state)) error {

@@ -171,6 +171,7 @@ func TestExternalDNSServer(t *testing.T) {
 			stopLeader := c.lead()
 			if tc.failure != "" {
 				c.await("the error", func() bool { return strings.Contains(c.logged(), tc.failure) })
+				c.await("the published error", func() bool { return strings.Contains(c.mirror.Failure(), tc.failure) })
 				return
 			}
 			first := c.awaitCertificate("")
@@ -188,6 +189,28 @@ func TestExternalDNSServer(t *testing.T) {
 				t.Errorf("the next leader has certificate %s, want %s", next, first)
 			}
 		})
+	}
+}
+
+// TestFailedRenewal stops the CA. The error must be published beside the old certificate, until another CA issues one.
+func TestFailedRenewal(t *testing.T) {
+	t.Parallel()
+	c, z := newCluster(t), startZone(t, nil)
+	c.cfg.ACMEDNSServer, c.cfg.ACMEDNSKey = z.addr, "hmac-sha256:acme:"+keySecret
+	stopCA := c.startCA(z.addr, 10*time.Second)
+	stopLeader := c.lead()
+	c.awaitCertificate("")
+	stopCA()
+	c.await("the error", func() bool { return strings.Contains(c.mirror.Failure(), "connection refused") })
+	old := c.awaitCertificate("")
+
+	stopLeader()
+	c.cfg = new(*c.cfg)
+	c.startCA(z.addr, 24*time.Hour)
+	c.lead()
+	c.awaitCertificate(old)
+	if failure := c.mirror.Failure(); failure != "" {
+		t.Errorf("the error remains after a renewal: %s", failure)
 	}
 }
 

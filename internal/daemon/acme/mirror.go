@@ -36,6 +36,8 @@ type state struct {
 	PEM []byte `json:"pem,omitempty"`
 	// Challenge is the TXT record of _acme-challenge.DOMAIN.
 	Challenge string `json:"challenge,omitempty"`
+	// Failure is the error of the last attempt to obtain a certificate. A new certificate clears it.
+	Failure string `json:"failure,omitempty"`
 
 	cert *tls.Certificate
 	text []byte
@@ -149,6 +151,9 @@ func (m *Mirror) apply(text []byte) error {
 
 // Certificate returns nil until the CA has issued one.
 func (m *Mirror) Certificate() *tls.Certificate { return m.current.Load().cert }
+
+// Failure returns the error of the leader's last attempt to obtain a certificate, or "" if that succeeded.
+func (m *Mirror) Failure() string { return m.current.Load().Failure }
 
 // TXT returns the TXT record of a name below the domain, or "".
 func (m *Mirror) TXT(host string) string {

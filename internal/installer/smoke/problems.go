@@ -3,6 +3,7 @@ package smoke
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
@@ -10,7 +11,7 @@ import (
 )
 
 // WithProblems adds the problems of the nodes' hosts to the result of Run, at the given level. They replace a node's passed test, whose
-// packets never leave the cluster.
+// packets never leave the cluster. An expired public certificate gets that level too.
 func WithProblems(ctx context.Context, cn *clientconn.Conn, found []preflight.Finding, level preflight.Level) []preflight.Finding {
 	nodes, _ := RetryBusy(ctx, cn.API.ListNodes) // a proxy has none, and Run has reported other errors
 	var own client.LocalHost
@@ -27,5 +28,24 @@ func WithProblems(ctx context.Context, cn *clientconn.Conn, found []preflight.Fi
 			found = append(found, preflight.Finding{Check: check, Level: level, Detail: p.Detail, Remedy: p.Remedy})
 		}
 	}
+	all, _ := cn.API.WithAccessCheck().ListCertificates(ctx) // an implicit request, which a member or a tenant cannot make
+	if all.Public != nil && all.Public.Warning != "" {
+		found = append(found, EvalCertificate(all.Public, level))
+	}
 	return found
+}
+
+// EvalCertificate returns the finding for the public certificate. An expired one gets the given level.
+func EvalCertificate(c *client.PublicCertificate, expired preflight.Level) preflight.Finding {
+	if c.Warning == "" {
+		return passed("certificate", c.Name+" is valid until "+c.ExpiresAt.UTC().Format(time.DateTime))
+	}
+	f := preflight.Finding{Check: "certificate", Level: preflight.LevelWarn, Detail: c.Name + " " + c.Warning, Remedy: "replace the files tls-cert and tls-key"}
+	if c.Source == "acme" {
+		f.Remedy = "fix the cause of any error; the leader retries automatically, and immediately after a restart"
+	}
+	if !c.ExpiresAt.IsZero() && time.Now().After(c.ExpiresAt) {
+		f.Level = expired
+	}
+	return f
 }

@@ -138,6 +138,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[client.RecoverVMRequest]():          "RecoverVM",
 	reflect.TypeFor[client.RecoveryCodes]():             "RecoveryCodes",
 	reflect.TypeFor[client.DeletedUser]():               "RemovedUser",
+	reflect.TypeFor[client.PublicCertificate]():         "PublicCertificate",
 	reflect.TypeFor[client.RenewCertificatesRequest]():  "RenewCertificates",
 	reflect.TypeFor[client.Resources]():                 "Resources",
 	reflect.TypeFor[client.ResumeSandboxRequest]():      "ResumeSandbox",

@@ -125,6 +125,7 @@ func memberEvents() []EventType {
 		{"member_left", "a host left the cluster or was removed"},
 		{"member_duplicated", "a second host presented a member's identity and was rejected; the fields connected and rejected have the addresses"},
 		{"authority_changed", "a CA rotation advanced; the message describes the stage"},
+		{"certificate_failed", "attempts to obtain or renew the public certificate have started to fail; the message has the reason"},
 		{"token_created", "a join token was created"},
 		{"token_revoked", "a join token was revoked"},
 		{"key_created", "an API key was created"},

@@ -85,4 +85,4 @@ groups:
         for: 30m
         labels: {severity: critical}
         annotations:
-          summary: "The public certificate of {{ $labels.instance }} is missing or expires within a week. Read the log of the leader."
+          summary: "The public certificate of {{ $labels.instance }} is missing or expires within a week. Run `cloister cert ls`."

@@ -101,5 +101,5 @@ func (m *manual) publicCertificate(t *testing.T) {
 	server.await("cloister logs", "public certificate loaded")
 	// Pebble generates its CA at each start, so the host trusts the issuer that the server sends.
 	server.ok("openssl s_client -showcerts -connect "+apiName+":443 </dev/null 2>/dev/null | awk '/BEGIN CERT/ { n++ } n == 2' | openssl x509 -subject | tee -a "+systemTrust, "Pebble")
-	m.find(t, page, "curl").rest(server, "public certificate loaded", "ok")
+	m.find(t, page, "curl").rest(server, "acme", "*.sandbox.example.org", "ok")
 }

@@ -143,7 +143,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** List the certificates that authenticate the cluster's hosts. */
+        /** List the certificates that authenticate the cluster's hosts, and the public certificate. */
         get: operations["listCertificates"];
         put?: never;
         post?: never;
@@ -3396,6 +3396,8 @@ export interface components {
         /** @description The cluster's certificates and the progress of a CA rotation. */
         Certificates: {
             certificates: components["schemas"]["Certificate"][];
+            /** @description Absent unless the setting acme or tls-cert is set. */
+            public?: components["schemas"]["PublicCertificate"];
             /**
              * @description Set during a CA rotation. Members first learn to trust the new CA (spreading), then get certificates from it (renewing).
              * @enum {string}
@@ -4678,6 +4680,22 @@ export interface components {
              */
             state: "ready" | "starting" | "leaving" | "silent" | "unreachable" | "absent";
             version: string;
+        };
+        /** @description The certificate that the API and the proxy present to clients. */
+        PublicCertificate: {
+            /**
+             * Format: date-time
+             * @description Absent if there is no certificate.
+             */
+            expires_at?: string;
+            name: string;
+            /**
+             * @description The setting that supplies it. With tls-cert, it is the leader's file.
+             * @enum {string}
+             */
+            source: "acme" | "tls-cert";
+            /** @description Reports a missing or expiring certificate, and the error of the last attempt to replace it. */
+            warning?: string;
         };
         /** @description An image to pull. */
         PullImage: {

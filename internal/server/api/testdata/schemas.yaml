@@ -111,6 +111,7 @@ Certificates:
     description: Set during a CA rotation. Members first learn to trust the new CA (spreading), then get certificates from it (renewing).
     enum: [spreading, renewing]
   waiting: The members that the next stage is waiting for.
+  public: Absent unless the setting acme or tls-cert is set.
 
 Change:
   _: The data of a `change` event of GET /v1/watch.
@@ -764,6 +765,14 @@ Proxy:
   behind: Number of routing table changes that it has not applied. Absent if unknown.
   connections: Open client connections.
   requests: Requests in flight, including streams.
+
+PublicCertificate:
+  _: The certificate that the API and the proxy present to clients.
+  source:
+    description: The setting that supplies it. With tls-cert, it is the leader's file.
+    enum: [acme, tls-cert]
+  expires_at: Absent if there is no certificate.
+  warning: Reports a missing or expiring certificate, and the error of the last attempt to replace it.
 
 PullImage:
   _: An image to pull.

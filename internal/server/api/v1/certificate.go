@@ -2,6 +2,7 @@ package v1
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/server"
@@ -13,14 +14,15 @@ import (
 // certificateHandler serves certificates.
 type certificateHandler struct {
 	members *membership.Manager
+	server  *server.Server
 }
 
 func certificateRoutes(s *server.Server) []httpio.Route {
-	h := &certificateHandler{members: s.Membership}
+	h := &certificateHandler{members: s.Membership, server: s}
 	return httpio.Group("Certificates", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/certificates", Handle: h.list, Permission: rbac.ViewCluster,
-			ID: "listCertificates", Summary: "List the certificates that authenticate the cluster's hosts.",
+			ID: "listCertificates", Summary: "List the certificates that authenticate the cluster's hosts, and the public certificate.",
 			Responses: httpio.OK[client.Certificates](),
 		},
 		{
@@ -45,7 +47,16 @@ func (h *certificateHandler) list(w http.ResponseWriter, r *http.Request) error 
 	}
 	return httpio.JSON(w, http.StatusOK, client.Certificates{
 		Stage: string(all.Stage), Waiting: all.Waiting, Certificates: each(all.All, func(c membership.Certificate) client.Certificate { return client.Certificate(c) }),
+		Public: h.public(),
 	})
+}
+
+func (h *certificateHandler) public() *client.PublicCertificate {
+	if h.server.PublicCertificate == nil {
+		return nil
+	}
+	c := h.server.PublicCertificate()
+	return &client.PublicCertificate{Source: c.Source, Name: c.Name, ExpiresAt: c.NotAfter.UTC(), Warning: c.Warning(time.Now())}
 }
 
 func (h *certificateHandler) renew(w http.ResponseWriter, r *http.Request) error {
