@@ -145,6 +145,9 @@ type Drain struct {
 	Moved int `json:"moved"`
 	Ended int `json:"ended"`
 	Left  int `json:"left"`
+	// MovedVolumes counts the node-local volumes that were moved, and MovedVMs the VMs.
+	MovedVolumes int `json:"moved_volumes,omitempty"`
+	MovedVMs     int `json:"moved_vms,omitempty"`
 	// Stuck explains why no sandbox can move at present. It is empty while the drain progresses.
 	Stuck string `json:"stuck,omitempty"`
 	// Waiting lists what else the drain waits for.

@@ -4,8 +4,15 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/cli/command"
 )
 
 // newStubWorld returns a world whose API responds with the JSON that respond returns for a path, or with 404 for "".
@@ -38,6 +45,66 @@ func TestPublicCertificateIsShown(t *testing.T) {
 		}
 		if out := w.must("status"); !strings.Contains(out, tc.status) {
 			t.Errorf("status lacks %q:\n%s", tc.status, out)
+		}
+	}
+}
+
+func TestDrainCountsVolumesAndVMs(t *testing.T) {
+	w := newStubWorld(t, func(path string) string {
+		return map[string]string{"/v1/nodes/a/drain": `{"name": "a", "drain": {"done_at": "2001-01-02T03:04:05Z", "moved_volumes": 2, "moved_vms": 1}}`}[path]
+	})
+	if out, want := w.must("node", "drain", "a"), "node a drained: 2 volumes moved, 1 VM moved\n"; out != want {
+		t.Errorf("got %q, want %q", out, want)
+	}
+}
+
+// TestVMWaitAfterHostBoot waits for a VM that its node has not started again yet.
+func TestVMWaitAfterHostBoot(t *testing.T) {
+	var polls atomic.Int32
+	w := newStubWorld(t, func(path string) string {
+		switch {
+		case path == "/v1/vms/off":
+			return `{"name": "off", "state": "stopped", "reason": "the guest shut down"}`
+		case polls.Add(1) <= 2:
+			return `{"name": "web", "state": "stopped", "reason": "its host is shutting down or being evacuated, so it was shut down"}`
+		}
+		return `{"name": "web", "state": "running", "readiness": "ready"}`
+	})
+	if r := w.do("vm", "wait", "web"); r.code != 0 {
+		t.Errorf("%+v", r)
+	}
+	if r := w.do("vm", "wait", "off"); r.code == 0 || !strings.Contains(r.err, "the guest shut down") {
+		t.Errorf("%+v", r)
+	}
+}
+
+type writerFunc func(p []byte)
+
+func (f writerFunc) Write(p []byte) (int, error) { f(p); return len(p), nil }
+
+func TestWorkshopTransfersExplainTheirWait(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "task")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"workshop", "hand-out", "lab", file}, {"workshop", "collect", "lab", ".", "--to", "-"}} {
+		explained := make(chan struct{})
+		done := sync.OnceFunc(func() { close(explained) })
+		w := newStubWorld(t, func(string) string {
+			select {
+			case <-explained:
+			case <-time.After(20 * time.Second):
+				t.Errorf("%s waits without output", args[1])
+			}
+			return "[]"
+		})
+		stderr := writerFunc(func(p []byte) {
+			if strings.Contains(string(p), "booting") {
+				done()
+			}
+		})
+		if code := run(t.Context(), &command.App{In: w.in, Out: io.Discard, Err: stderr, Environ: w.env, Args: args}); code != 0 {
+			t.Errorf("%s: exit code %d", args[1], code)
 		}
 	}
 }

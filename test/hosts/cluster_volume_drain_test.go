@@ -74,7 +74,8 @@ func TestDrainEmptiesNode(t *testing.T) {
 	}
 
 	checkLockBlocksMove(t, c, from, reachable[0])
-	run("node", "drain", from.Name, "--all")
+	out, code = try(t, c.Server, "node", "drain", from.Name, "--all")
+	hasAll(t, out, code, 0, "1 volume moved, 1 VM moved")
 	for _, a := range slices.Concat(local, reachable, []appender{disk}) {
 		if box, err := c.Client().GetSandbox(t.Context(), a.id); err != nil || box.State != "running" || c.Machine(box.NodeID) != to {
 			t.Fatalf("the sandbox with volume %s: %+v, %v", a.volume, box, err)

@@ -119,11 +119,31 @@ func printDrainResult(w io.Writer, n client.Node) {
 		for _, f := range n.Drain.Failed {
 			command.Row(w, "sandbox "+f.ID+" not moved: "+f.Reason)
 		}
-	case n.Drain.Ended > 0:
-		command.Row(w, fmt.Sprintf("node %s drained: %d moved, %d killed", n.Name, n.Drain.Moved, n.Drain.Ended))
 	default:
-		command.Row(w, fmt.Sprintf("node %s drained: %d moved", n.Name, n.Drain.Moved))
+		command.Row(w, fmt.Sprintf("node %s drained: %s", n.Name, drainTotals(n.Drain)))
 	}
+}
+
+// drainTotals describes what a drain has done. It names the sandboxes only if it has moved volumes or VMs too.
+func drainTotals(d *client.Drain) string {
+	var parts []string
+	add := func(n int, one, many string) {
+		if n == 1 {
+			parts = append(parts, "1 "+one)
+		} else if n > 1 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, many))
+		}
+	}
+	if d.MovedVolumes+d.MovedVMs == 0 {
+		parts = append(parts, fmt.Sprintf("%d moved", d.Moved))
+		add(d.Ended, "killed", "killed")
+	} else {
+		add(d.Moved, "sandbox moved", "sandboxes moved")
+		add(d.Ended, "sandbox killed", "sandboxes killed")
+		add(d.MovedVolumes, "volume moved", "volumes moved")
+		add(d.MovedVMs, "VM moved", "VMs moved")
+	}
+	return strings.Join(parts, ", ")
 }
 
 // newDrainReason returns the reason why a drain is blocked, only once for the node and once for each sandbox, because the reasons contain

@@ -3,6 +3,8 @@ package vms
 import (
 	"context"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +19,8 @@ func (vc commands) wait() *cobra.Command {
 		Use:   "wait NAME...",
 		Short: "Wait until VMs have booted",
 		Long: "Wait until the guest agent of each VM responds and its user exists.\n\n" +
-			"The command fails if a VM stops, or if its agent has not responded ten minutes after the start.",
+			"The command fails if a VM stops, or if its agent has not responded ten minutes after the start.\n" +
+			"A VM that was shut down with its host gets a minute to start again.",
 		Example:           "  cloister vm wait web",
 		Args:              command.OneOrMore("VMs"),
 		ValidArgsFunction: vc.Complete(0, vmNames),
@@ -48,13 +51,21 @@ func (vc commands) withWait(c *cobra.Command) *cobra.Command {
 	return c
 }
 
+const (
+	// interruptedPrefix starts the reason of a VM that was shut down with its host. The node starts it again after the boot.
+	interruptedPrefix = "its host is shutting down"
+	// autostartTimeout limits the wait for that start, because the reason remains if a user has canceled it.
+	autostartTimeout = time.Minute
+)
+
 func awaitReady(ctx context.Context, cn *clientconn.Conn, name string) error {
-	for {
+	for start := time.Now(); ; {
 		v, err := cn.API.GetVM(ctx, name)
 		switch {
 		case err != nil || v.Readiness == "ready":
 			return err
 		case v.Readiness == "booting" || v.State == "creating" || v.State == "stopping":
+		case v.State == "stopped" && strings.HasPrefix(v.Reason, interruptedPrefix) && time.Since(start) < autostartTimeout:
 		case v.Readiness == "no_agent":
 			return &command.StateError{Err: fmt.Errorf("VM %s is running, but has no guest agent: check its screen with `cloister vm vnc %s`", v.Name, v.Name)}
 		case v.State == "running":

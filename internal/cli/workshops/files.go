@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -45,7 +46,9 @@ func (wc commands) handOut() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			stop := wc.explainWait()
 			all, err := cn.API.HandOutFile(c.Context(), args[0], target, f)
+			stop()
 			if err != nil {
 				return cn.Check(err)
 			}
@@ -54,6 +57,20 @@ func (wc commands) handOut() *cobra.Command {
 	}
 	c.Flags().StringVar(&target, "to", "", "destination `path`, or a directory with a trailing slash (default: the home directory)")
 	return c
+}
+
+// explainWait prints a note if a transfer takes more than a few seconds. Call stop before other output to standard error.
+func (wc commands) explainWait() (stop func()) {
+	printed := make(chan struct{})
+	timer := time.AfterFunc(3*time.Second, func() {
+		defer close(printed)
+		wc.Notes("still copying: the server waits up to 10 minutes for each sandbox or VM that is booting")
+	})
+	return func() {
+		if !timer.Stop() {
+			<-printed
+		}
+	}
 }
 
 func (wc commands) printDeliveries(all []client.HandOutResult) error {
@@ -107,9 +124,11 @@ func (wc commands) collect() *cobra.Command {
 		ValidArgsFunction: wc.Complete(1, names),
 		RunE: func(c *cobra.Command, args []string) error {
 			file := cmp.Or(target, filepath.Base(args[0])+".zip")
+			stop := wc.explainWait()
 			err := wc.Download(file, func(cn *clientconn.Conn) (io.ReadCloser, error) {
 				return cn.API.CollectFiles(c.Context(), args[0], args[1], participant)
 			})
+			stop()
 			if err != nil || file == "-" {
 				return err
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// interruptedPrefix starts the reason of a VM that Interrupt has stopped.
+	// interruptedPrefix starts the reason of a VM that Interrupt has stopped. `cloister vm wait` matches its first words.
 	interruptedPrefix = "its host is shutting down or being evacuated, so "
 	// forceMargin is the time that Interrupt leaves for forcing off a guest that has not shut down.
 	forceMargin = 3 * time.Second

@@ -21,6 +21,8 @@ type DrainProgress struct {
 	Moved int
 	Ended int
 	Left  int
+	// MovedVolumes and MovedVMs likewise count node-local volumes and VMs.
+	MovedVolumes, MovedVMs int
 	// Stuck explains why the drain cannot proceed without intervention. It is empty while the drain makes progress.
 	Stuck string
 	// Waiting lists what else the drain waits for, such as builds and templates that no other node has.

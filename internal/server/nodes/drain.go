@@ -102,6 +102,8 @@ type drainState struct {
 	waiting   []string
 	failed    map[types.SandboxID]failure
 	failedVMs map[types.VMID]failure
+
+	movedVolumes, movedVMs int
 }
 
 type failure struct {
@@ -175,6 +177,7 @@ func (d *drains) progress(node types.NodeID, s *types.NodeDrain) *cluster.DrainP
 		return p
 	}
 	p.Moved, p.Ended, p.Left, p.Waiting, p.Stuck = g.moved, g.ended, g.left, slices.Clone(g.waiting), g.stuck
+	p.MovedVolumes, p.MovedVMs = g.movedVolumes, g.movedVMs
 	for _, id := range slices.Sorted(maps.Keys(g.failed)) {
 		if len(p.Failed) < maxFailures {
 			p.Failed = append(p.Failed, cluster.DrainFailure{ID: id, Reason: g.failed[id].reason})

@@ -19,6 +19,11 @@ func (ns *Manager) drainGroup(ctx context.Context, g *migration.Group, d types.N
 		return
 	}
 	err := ns.cluster.Demand.Record(ns.migration.MoveGroup(ctx, g, d.All))
+	for _, v := range g.Volumes {
+		if err == nil && v.NodeLocal() && v.Node == g.Node {
+			ns.drains.change(g.Node, func(g *drainState) { g.movedVolumes++ })
+		}
+	}
 	for i := range g.Sandboxes {
 		own, id := err, g.Sandboxes[i].ID
 		if now, ok := ns.cluster.Index.Get(id); ok && now.NodeID != g.Node {
@@ -26,6 +31,16 @@ func (ns *Manager) drainGroup(ctx context.Context, g *migration.Group, d types.N
 		}
 		ns.recordMove(ctx, g.Node, id, drainAttempt{drain: d, late: late, err: own})
 	}
+}
+
+// drainVolumes moves a node's local volumes that no sandbox mounts, and describes those that remain.
+func (ns *Manager) drainVolumes(ctx context.Context, node types.NodeID, d types.NodeDrain) (left []string) {
+	moved, left := ns.volumes.Drain(ctx, node, func(what string) bool {
+		ns.drains.change(node, func(g *drainState) { g.waiting = []string{what} })
+		return ns.stillDraining(node, d.StartedAt)
+	})
+	ns.drains.change(node, func(g *drainState) { g.movedVolumes += moved })
+	return left
 }
 
 // drainVMs moves a node's VMs one at a time, and describes those that remain.
@@ -40,6 +55,7 @@ func (ns *Manager) drainVMs(ctx context.Context, node types.NodeID, d types.Node
 			}
 			err := ns.cluster.Demand.Record(ns.vms.MoveAway(ctx, &v))
 			if err == nil {
+				ns.drains.change(node, func(g *drainState) { g.movedVMs++ })
 				continue
 			}
 			ns.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "VM not moved", slog.String("vm_id", string(v.ID)), cluster.NodeAttr(node), cluster.ErrAttr(err))

@@ -100,10 +100,7 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 	here := ns.cluster.Index.OnNode(node, mustMove)
 	ns.drains.change(node, func(g *drainState) { g.left = len(here) })
 	ns.drainSandboxes(ctx, node, here, d, late)
-	waiting := append(ns.evacuateBuilds(ctx, node), ns.volumes.Drain(ctx, node, func(what string) bool {
-		ns.drains.change(node, func(g *drainState) { g.waiting = []string{what} })
-		return ns.stillDraining(node, d.StartedAt)
-	})...)
+	waiting := append(ns.evacuateBuilds(ctx, node), ns.drainVolumes(ctx, node, d)...)
 	if d.All {
 		waiting = append(waiting, ns.drainVMs(ctx, node, d)...)
 	}

@@ -140,19 +140,19 @@ func TestMoveVolume(t *testing.T) {
 	})
 	ctx := t.Context()
 	v := makeVolume(t, c, volumes.Request{Name: "data"})
-	if left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); len(left) != 1 || !strings.Contains(left[0], "volume data not moved") {
+	if moved, left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); moved != 0 || len(left) != 1 || !strings.Contains(left[0], "volume data not moved") {
 		t.Errorf("without another node: %v", left)
 	}
 	other := servertest.NewNode("bbbbbb")
 	c.Join(t, other)
 	box := servertest.MustCreate(t, c, requestWithMounts("data:/data"))
-	if left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); len(left) != 1 || !strings.Contains(left[0], string(box.ID)) {
+	if moved, left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); moved != 0 || len(left) != 1 || !strings.Contains(left[0], string(box.ID)) {
 		t.Errorf("while it is mounted: %v", left)
 	}
 	if err := c.Sandboxes.Kill(ctx, box.ID); err != nil {
 		t.Fatal(err)
 	}
-	if left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); len(left) > 0 || c.Node.HasVolume(v.ID) || !other.HasVolume(v.ID) {
+	if moved, left := c.Volumes.Drain(ctx, v.Node, func(string) bool { return true }); moved != 1 || len(left) > 0 || c.Node.HasVolume(v.ID) || !other.HasVolume(v.ID) {
 		t.Errorf("left: %v", left)
 	}
 	if got, err := c.Volumes.Get(ctx, "data"); err != nil || got.Node != other.ID || got.Moving != nil || sent.Load() != "files of aaaaaa to bbbbbb" {

@@ -199,10 +199,10 @@ func (c *progressReader) Read(p []byte) (int, error) {
 }
 
 // Drain moves the volumes off a draining node, one at a time. It calls proceed before each move, and stops if that returns false. It
-// returns a message for each volume that it could not move.
-func (s *Manager) Drain(ctx context.Context, node types.NodeID, proceed func(what string) bool) (left []string) {
+// returns the number of moved volumes, and a message for each that it could not move.
+func (s *Manager) Drain(ctx context.Context, node types.NodeID, proceed func(what string) bool) (moved int, left []string) {
 	if s.cfg.Records == nil {
-		return nil
+		return 0, nil
 	}
 	ctx = types.InCluster(ctx)
 	for _, v := range s.cfg.Records.Volumes() {
@@ -221,7 +221,9 @@ func (s *Manager) Drain(ctx context.Context, node types.NodeID, proceed func(wha
 		}
 		if _, err := s.Move(ctx, string(v.ID), ""); err != nil {
 			left = append(left, fmt.Sprintf("volume %s not moved: %v", v.Name, err))
+			continue
 		}
+		moved++
 	}
-	return left
+	return moved, left
 }

@@ -56,7 +56,7 @@ func TestDrainSkipsVolumesThatLeft(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if left := c.Volumes.Drain(ctx, c.Node.ID, func(string) bool { meanwhile(); return true }); len(left) > 0 {
+	if _, left := c.Volumes.Drain(ctx, c.Node.ID, func(string) bool { meanwhile(); return true }); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 	if got, err := c.Volumes.Get(ctx, "moved"); err != nil || got.Node != "bbbbbb" {

@@ -3954,6 +3954,10 @@ export interface components {
             force: boolean;
             left: number;
             moved: number;
+            /** @description The number of VMs that were moved. */
+            moved_vms?: number;
+            /** @description The number of node-local volumes that were moved. */
+            moved_volumes?: number;
             /** Format: date-time */
             started_at: string;
             /** @description Why no sandbox can be moved at present. The drain will not finish until this is resolved. */

@@ -416,6 +416,8 @@ Drain:
   _: The progress of a drain.
   done_at: When the drain finished or was abandoned.
   error: Why the drain was abandoned.
+  moved_volumes: The number of node-local volumes that were moved.
+  moved_vms: The number of VMs that were moved.
   stuck: Why no sandbox can be moved at present. The drain will not finish until this is resolved.
   waiting: What else the drain is waiting for.
 

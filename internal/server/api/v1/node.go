@@ -215,7 +215,7 @@ func drainToWire(p *cluster.DrainProgress) *client.Drain {
 	}
 	w := &client.Drain{
 		StartedAt: p.StartedAt.UTC(), Deadline: p.Deadline, DoneAt: p.DoneAt, Error: p.Error, Force: p.Force, All: p.All,
-		Moved: p.Moved, Ended: p.Ended, Left: p.Left, Stuck: p.Stuck, Waiting: p.Waiting,
+		Moved: p.Moved, Ended: p.Ended, Left: p.Left, MovedVolumes: p.MovedVolumes, MovedVMs: p.MovedVMs, Stuck: p.Stuck, Waiting: p.Waiting,
 	}
 	for _, f := range p.Failed {
 		w.Failed = append(w.Failed, client.DrainFailure{ID: string(f.ID), Reason: f.Reason})
