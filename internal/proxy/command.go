@@ -14,23 +14,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
-// uploadBudget limits the memory of all buffered uploads that are larger than a command.
-const uploadBudget = 256 << 20
-
-// continues reports whether the proxy continues a request on behalf of its client, and so buffers its body of the given length. A client
-// that names the call does that itself. The caller must call release if it reports true.
-func (f *forwarder) continues(dest *destination, method string, length int64, h fields) (release func(), ok bool) {
-	if dest.port != GuestAgentPort || dest.tokenless || length > resume.MaxBody(dest.path) || length < 0 && resume.IsFile(dest.path) {
-		return nil, false
+// isCommand reports whether the proxy continues a request on behalf of its client. A client that names the call does that itself.
+func isCommand(dest *destination, method string, h fields) bool {
+	if dest.port != GuestAgentPort || dest.tokenless {
+		return false
 	}
-	if base, _ := resume.Split(dest.path); base != "" || !resume.Supports(method, dest.path, h.Get("Content-Type")) ||
-		h.Get(resume.CallHeader) != "" || h.Get("Expect") != "" || h.Get("Upgrade") != "" {
-		return nil, false
-	}
-	if length <= resume.MaxRequest {
-		return func() {}, true
-	}
-	return func() { f.uploads.Release(length) }, f.uploads.TryAcquire(length)
+	base, _ := resume.Split(dest.path)
+	return base == "" && resume.Supports(method, dest.path, h.Get("Content-Type")) && h.Get(resume.CallHeader) == "" && h.Get("Expect") == "" && h.Get("Upgrade") == ""
 }
 
 // Commands returns the number of open command and terminal streams that would fail if the proxy stopped.
@@ -62,7 +52,41 @@ func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
 	context.AfterFunc(r.Context(), cancel)
 	r = r.WithContext(ctx)
 	t := &resume.Transport{Next: c, Ready: c.ready, Final: func(_ *http.Request, err error) bool { return isUnsent(err) }}
-	return t.Send(r, body)
+	res, err := t.Send(r, body)
+	if err == nil && res.StatusCode == http.StatusOK && resume.IsStream(r.URL.Path) && res.ContentLength < 0 {
+		res.Body = &explainedStream{ReadCloser: res.Body, explain: func() []byte { return c.lostWithNode(ctx) }}
+	}
+	return res, err
+}
+
+// lostWithNode returns the message that ends a stream whose sandbox is lost, or nil if it is not.
+func (c *command) lostWithNode(ctx context.Context) []byte {
+	route, err := c.forwarder.router.Route(ctx, c.dest.id)
+	if err != nil || route.State != types.StateLost {
+		return nil
+	}
+	return resume.Failure(notFoundSince("it ended while the request was open", route.Reason))
+}
+
+// explainedStream ends a broken stream with its cause, if that is known. The SDKs report a broken connection only as "terminated".
+type explainedStream struct {
+	io.ReadCloser
+	explain func() []byte
+	end     io.Reader
+}
+
+func (s *explainedStream) Read(p []byte) (int, error) {
+	if s.end != nil {
+		return s.end.Read(p)
+	}
+	n, err := s.ReadCloser.Read(p)
+	if n == 0 && errors.Is(err, resume.ErrBroken) {
+		if message := s.explain(); message != nil {
+			s.end = bytes.NewReader(message)
+			return s.end.Read(p)
+		}
+	}
+	return n, err
 }
 
 func isUnsent(err error) bool { return errors.As(err, new(*dialError)) }
@@ -127,26 +151,4 @@ func notFollowing(t target, r types.Route) *failure {
 		return overdue(t, r.State, nil)
 	}
 	return nil
-}
-
-// bufferCommand reads the body of a command into ex.command. A longer body is forwarded like any other.
-func (ex *exchange) bufferCommand(r *http.Request) error {
-	if ex.upload == nil {
-		ex.command = []byte{}
-		return nil
-	}
-	body, err := readBody(io.LimitReader(ex.upload, resume.MaxBody(ex.dest.path)+1), r.ContentLength)
-	if int64(len(body)) > resume.MaxBody(ex.dest.path) {
-		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), ex.upload))
-	} else {
-		ex.command = body
-	}
-	return err
-}
-
-// readBody is io.ReadAll with one allocation for a known length.
-func readBody(r io.Reader, length int64) ([]byte, error) {
-	body := bytes.NewBuffer(make([]byte, 0, max(length, 0)+bytes.MinRead))
-	_, err := body.ReadFrom(r)
-	return body.Bytes(), err
 }

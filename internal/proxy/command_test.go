@@ -207,6 +207,16 @@ func TestWhatEndsACommandStream(t *testing.T) {
 	}
 }
 
+func TestStreamOfALostSandboxEndsWithItsCause(t *testing.T) {
+	r := newRig(t, nil)
+	r.serveAgent(t)
+	s := startCommand(t, r.processes(t, "SDK"), "sleep 600")
+	r.endWith(testID, types.Route{State: types.StateLost, Reason: "its node has not responded"})
+	if s.rest(); connect.CodeOf(s.Err()) != connect.CodeUnavailable || !strings.Contains(s.Err().Error(), "its node has not responded") {
+		t.Errorf("got %v", s.Err())
+	}
+}
+
 func TestCommandWaitsForARestartingNode(t *testing.T) {
 	r := newRig(t, nil)
 	r.serveAgent(t)

@@ -46,9 +46,10 @@ type exchange struct {
 
 // RoundTrip sends r to its guest and waits for the response headers. It retries if the guest has moved.
 func (ex *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	if release, ok := ex.forwarder.continues(&ex.dest, r.Method, r.ContentLength, r.Header); ok {
-		defer release()
-		if err := ex.bufferCommand(r); err != nil {
+	if isCommand(&ex.dest, r.Method, r.Header) {
+		buffer := ex.forwarder.newBodyBuffer(&ex.dest)
+		defer buffer.release()
+		if err := ex.bufferCommand(r, buffer); err != nil {
 			return nil, err
 		}
 	}

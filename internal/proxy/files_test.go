@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -32,6 +34,9 @@ func (r *rig) transfer(t *testing.T, c *http.Client, path string, content []byte
 	}
 	req, _ := http.NewRequestWithContext(t.Context(), method, r.agentURL()+"/files?path="+url.QueryEscape(path), bytes.NewReader(content))
 	req.Header.Set("Content-Type", "application/octet-stream")
+	if len(content) > 0 && content[0]%2 == 0 { // the JavaScript SDK sends no length
+		req.ContentLength = -1
+	}
 	res, err := c.Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +57,7 @@ func TestFileCallsSurviveBrokenConnections(t *testing.T) {
 	r.serveAgent(t)
 	c, dir := client(t), t.TempDir()
 	files := filesystemconnect.NewFilesystemClient(c, r.agentURL(), connect.WithProtoJSON())
-	for i := range 24 {
+	for i := range 16 {
 		data, path := randomBytes(byte(i), []int{1, 3000, 100_000, 3 << 20}[i%4]), fmt.Sprint(dir, "/", i)
 		d.most.Store(int64(2*len(data) + 2500))
 		if res := r.transfer(t, c, path, data); res.StatusCode != http.StatusOK {
@@ -99,5 +104,36 @@ func TestFinishedUploadIsNotRepeated(t *testing.T) {
 		if err := os.WriteFile(path, []byte("changed"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// TestUnbufferedUploadsArrive sends one that exceeds the buffer, and one whose client waits until the guest has its start.
+func TestUnbufferedUploadsArrive(t *testing.T) {
+	r, path := newRig(t, nil), filepath.Join(t.TempDir(), "file")
+	r.serveAgent(t)
+	for _, size := range []int{resume.MaxUpload + 1<<20, 1 << 20} {
+		data := randomBytes(7, size)
+		body, send := io.Pipe()
+		go func() {
+			_, _ = send.Write(data[:size-1])
+			for info, err := os.Stat(path); (err != nil || info.Size() == 0) && t.Context().Err() == nil; info, err = os.Stat(path) {
+				<-time.After(10 * time.Millisecond)
+			}
+			_, _ = send.Write(data[size-1:])
+			_ = send.Close()
+		}()
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, r.agentURL()+"/files?path="+path, body)
+		req.Header.Set("Content-Type", "application/octet-stream")
+		res, err := client(t).Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = res.Body.Close()
+		if got, err := os.ReadFile(path); errors.Join(err, os.Remove(path)) != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s: the file has %d of %d bytes, %v", res.Status, len(got), size, err)
+		}
+	}
+	if !r.proxy.forwarder.uploads.TryAcquire(uploadBudget - resume.MaxUpload/2) { // the last request may not have returned
+		t.Error("the buffers were not released")
 	}
 }

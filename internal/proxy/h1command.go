@@ -10,20 +10,21 @@ import (
 	"net"
 	"net/http"
 	"time"
-
-	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 // bufferCommand adds the rest of a command's body to the output of compose. It reports false for a longer body, and for a slow client.
-func (t *transit) bufferCommand() (bool, error) {
+func (t *transit) bufferCommand(buffer *bodyBuffer) (bool, error) {
 	c := t.client
+	if !buffer.fits(c.head.Length) {
+		return false, nil
+	}
 	if t.body.complete.Load() {
 		return true, nil
 	}
 	buf := buffers.Get()
 	defer buffers.Put(buf)
 	for !t.body.complete.Load() {
-		if c.head.Length < 0 && len(c.out) > resume.MaxRequest || t.isCut() {
+		if c.head.Length < 0 && !buffer.fits(int64(len(c.out))) || t.isCut() {
 			return false, nil
 		}
 		c.setDeadline(time.Now().Add(commandBodyWait))
@@ -43,16 +44,13 @@ func (t *transit) bufferCommand() (bool, error) {
 	return true, nil
 }
 
-// commandBodyWait limits each read of bufferCommand, which a cut does not interrupt.
-const commandBodyWait = 10 * time.Second
-
 // exchangeCommand is exchange for a buffered command. It goes to the agent through net/http, which is fast compared with starting a process.
 func (t *transit) exchangeCommand(ctx context.Context) error {
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(t.client.out)))
 	if err != nil {
 		return &uploadError{err}
 	}
-	body, err := readBody(r.Body, r.ContentLength)
+	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return &uploadError{err}
 	}

@@ -88,16 +88,12 @@ func (t *transit) forward(ctx context.Context) *failure {
 		return badRequest(err)
 	}
 	defer f.countCommand(&t.dest, &t.client.head)()
-	head := &t.client.head
-	length := head.Length
-	if !head.Chunked {
-		length = max(length, 0)
-	}
-	release, buffered := f.continues(&t.dest, t.request.method, length, head)
+	buffered := isCommand(&t.dest, t.request.method, &t.client.head)
 	if buffered {
-		defer release()
+		buffer := f.newBodyBuffer(&t.dest)
+		defer buffer.release()
 		var err error
-		if buffered, err = t.bufferCommand(); err != nil {
+		if buffered, err = t.bufferCommand(buffer); err != nil {
 			return badRequest(err)
 		}
 	}

@@ -16,6 +16,7 @@ package resume
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"net/http"
 	"strings"
 	"time"
@@ -66,6 +67,12 @@ func Mark(offset int64, exit bool) []byte {
 		mark[markLen-1] = 1
 	}
 	return mark[:]
+}
+
+// Failure returns the envelope that ends a stream with the error "unavailable".
+func Failure(message string) []byte {
+	payload, _ := json.Marshal(map[string]any{"error": map[string]string{"code": "unavailable", "message": message}}) //nolint:errchkjson // only strings
+	return append(binary.BigEndian.AppendUint32([]byte{endFlag}, uint32(len(payload))), payload...)                   //nolint:gosec // a short message
 }
 
 // IsStream reports whether a path is that of a call that streams the output of a process.

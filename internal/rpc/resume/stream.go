@@ -77,10 +77,17 @@ func (s *stream) Read(p []byte) (n int, err error) {
 func (s *stream) failure() error {
 	s.cancel()
 	if errors.Is(s.err, io.EOF) {
-		return io.ErrUnexpectedEOF
+		return brokenError{io.ErrUnexpectedEOF}
 	}
-	return s.err
+	return brokenError{s.err}
 }
+
+// ErrBroken matches the error of a stream that has ended after a whole event, because it could not be continued.
+var ErrBroken = errors.New("the stream cannot be continued")
+
+type brokenError struct{ error }
+
+func (e brokenError) Unwrap() []error { return []error{e.error, ErrBroken} }
 
 // parse moves the next event from raw to ready, if it is whole.
 func (s *stream) parse() bool {
