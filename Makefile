@@ -184,6 +184,10 @@ chaos: lean ## inject random faults into a cluster for CHAOS_TIME and check its 
 	$(AS_ROOT) env REQUIRE_HOSTS=1 CHAOS_TIME=$(CHAOS_TIME) CHAOS_SERVERS=$(CHAOS_SERVERS) CHAOS_SEED=$(CHAOS_SEED) CHAOS_LOG=$(CHAOS_LOG) \
 		go test -count=1 -v -timeout 2h -run '^TestChaos$$' ./test/chaos
 
+.PHONY: job
+job: lean ## run 5,000 trials, or JOB_TRIALS, on a cluster under maintenance, and then a shorter job in which a node loses power (root)
+	$(AS_ROOT) env REQUIRE_HOSTS=1 JOB_TRIALS=$(JOB_TRIALS) JOB_SEED=$(JOB_SEED) go test -count=1 -v -timeout 4h -run '^Test(WholeJob|JobWithPowerLoss)$$' ./test/chaos
+
 load: lean ## benchmark the hot paths (root)
 	$(AS_ROOT) go test -run '^$$' -bench . -benchtime 2s ./test/load/... ./internal/proxy/... ./internal/node/journal/... ./internal/server/scheduler/...
 

@@ -5,7 +5,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -287,6 +289,23 @@ func (m *Machine) Run(ctx context.Context, name string, args ...string) (string,
 	}
 	return out.String(), cmd.ProcessState.ExitCode()
 }
+
+// Pipe starts a command on the host, and returns its standard input and output. Its standard error goes to the test's log.
+func (m *Machine) Pipe(ctx context.Context, name string, args ...string) (io.WriteCloser, io.Reader) {
+	m.lab.tb.Helper()
+	cmd := exec.CommandContext(ctx, name, args...) //nolint:gosec // the test's own command
+	cmd.Stderr, cmd.Env = m.lab.tb.Output(), append(os.Environ(), labMark+m.Dir)
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, m.lab.inside(m.Name, cmd.Start)); err != nil {
+		m.lab.tb.Fatalf("%s: run %s: %v", m.Name, name, err)
+	}
+	m.lab.tb.Cleanup(func() { _ = cmd.Wait() }) // the caller checks the output
+	return in, out
+}
+
+// Processes returns the IDs of the host's processes, including those of sandboxes.
+func (m *Machine) Processes() []int { return processesOf(m.Dir) }
 
 // Dial connects from the host to an address, which must be numeric.
 func (m *Machine) Dial(ctx context.Context, network, address string) (net.Conn, error) {

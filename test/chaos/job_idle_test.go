@@ -1,0 +1,151 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/test/harness"
+)
+
+// usage is what a host uses. Descriptors and memory are the daemon's.
+type usage struct{ processes, mounts, descriptors, memoryMiB, diskMiB int }
+
+// roleOf returns the name under which a host's idle usage is recorded. All nodes share one, because the job replaces some.
+func (j *job) roleOf(m *harness.Machine) string {
+	switch {
+	case slices.Contains(j.cluster.Servers, m):
+		return "server"
+	case m == j.proxy:
+		return "proxy"
+	}
+	return "node"
+}
+
+// measure returns the highest usage of each role, once the default template is built.
+func (j *job) measure() map[string]usage {
+	j.cluster.Wait("the default template", func(ctx context.Context) bool {
+		t, err := j.cluster.Client().GetTemplate(ctx, "base")
+		return err == nil && len(t.Builds) > 0 && t.Builds[0].ImageDigest != ""
+	})
+	most := map[string]usage{}
+	for _, m := range j.hosts() {
+		a, b := most[j.roleOf(m)], usageOf(m)
+		most[j.roleOf(m)] = usage{
+			max(a.processes, b.processes), max(a.mounts, b.mounts), max(a.descriptors, b.descriptors), max(a.memoryMiB, b.memoryMiB), max(a.diskMiB, b.diskMiB),
+		}
+	}
+	return most
+}
+
+func usageOf(m *harness.Machine) usage {
+	proc := fmt.Sprint("/proc/", m.PID())
+	mounts, _ := os.ReadFile(proc + "/mountinfo")
+	descriptors, _ := os.ReadDir(proc + "/fd")
+	status, _ := os.ReadFile(proc + "/status")
+	_, anonymous, _ := strings.Cut(string(status), "RssAnon:")
+	kib, _ := strconv.Atoi(strings.Fields(anonymous + " 0")[0])
+	return usage{len(m.Processes()), strings.Count(string(mounts), " "+m.Dir+"/"), len(descriptors), kib >> 10, int(diskOf(m) >> 20)}
+}
+
+// diskOf returns the size of a host's files, without its logs and its caches that have a limit. checkImages covers the images.
+func diskOf(m *harness.Machine) (bytes int64) {
+	bounded := []string{"storage.img", "server/audit", "server/store/member/wal", "node/images"}
+	_ = filepath.WalkDir(m.DataDir(), func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return nil //nolint:nilerr // it has just been deleted
+		}
+		switch skip := slices.Contains(bounded, strings.TrimPrefix(path, m.DataDir()+"/")); {
+		case skip && d.IsDir():
+			return fs.SkipDir
+		case !skip:
+			var st syscall.Stat_t
+			if syscall.Lstat(path, &st) == nil {
+				bytes += st.Blocks * 512
+			}
+		}
+		return nil
+	})
+	return bytes
+}
+
+// exceeds reports whether u is more than the idle usage, and what may remain of any amount of work.
+func (u usage) exceeds(idle usage) bool {
+	parked := config.Default().PrestartedSentries
+	return u.processes > idle.processes+parked+1 || u.mounts > idle.mounts || u.descriptors > idle.descriptors+3*parked ||
+		u.memoryMiB > idle.memoryMiB+64 || u.diskMiB > idle.diskMiB+64
+}
+
+// cleanUp deletes the job's templates, and waits until each host is back at its idle usage.
+func (j *job) cleanUp(idle map[string]usage) {
+	ctx := j.t.Context()
+	for _, project := range jobProjects() {
+		api := j.cluster.Client().WithProject(project)
+		if n, err := api.CountSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}}); n > 0 || err != nil {
+			j.t.Errorf("project %s has %d sandboxes left: %v", project, n, err)
+		}
+		templates, err := api.ListTemplates(ctx)
+		j.must(err)
+		for _, t := range templates {
+			if t.Project == project {
+				j.must(api.DeleteTemplate(ctx, t.ID))
+			}
+		}
+	}
+	began := time.Now()
+	for j.findLeaks(idle) != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) { //nolint:revive // the conditions wait
+	}
+	for _, m := range j.hosts() {
+		j.t.Logf("%s after %s: %+v; idle: %+v", m.Name, time.Since(began).Round(time.Second), usageOf(m), idle[j.roleOf(m)])
+	}
+	if err := j.findLeaks(idle); err != nil {
+		j.t.Error(err)
+	}
+}
+
+func (j *job) findLeaks(idle map[string]usage) error {
+	var errs []error
+	for _, m := range j.hosts() {
+		if _, ok := alive(m.PID()); !ok {
+			errs = append(errs, fmt.Errorf("the daemon of %s has exited", m.Name))
+		}
+		if usageOf(m).exceeds(idle[j.roleOf(m)]) {
+			errs = append(errs, fmt.Errorf("%s is not back at its idle usage", m.Name))
+		}
+		errs = append(errs, checkImages(m))
+		saved := checkpoints(m)
+		maps.DeleteFunc(saved, func(name string, _ time.Duration) bool { return strings.HasPrefix(name, partialPrefix) }) // they expire
+		if guests := sentries([]*harness.Machine{m})[m.Name]; len(guests)+len(saved) > 0 {
+			errs = append(errs, fmt.Errorf("%s has the guests %v and the checkpoints %v", m.Name, guests, saved))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkImages allows the default template, and the builder's cache of pulled images.
+func checkImages(m *harness.Machine) error {
+	const cachedBases = 16
+	records, _ := filepath.Glob(filepath.Join(m.DataDir(), "node", "images", "images", "*", "image.json"))
+	for _, name := range records {
+		text, _ := os.ReadFile(name)
+		if im, err := image.ParseRecord(text); err == nil && im.Base != "" {
+			return fmt.Errorf("%s has the image %s of a deleted template", m.Name, im.Digest)
+		}
+	}
+	if len(records) > cachedBases+1 {
+		return fmt.Errorf("%s has %d images", m.Name, len(records))
+	}
+	return nil
+}
