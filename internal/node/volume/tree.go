@@ -176,7 +176,7 @@ type treeReceiver struct {
 	root *os.Root
 	// newOwner is the owner of new files, or nil to use the owners in the stream.
 	newOwner *owner
-	// dirs get their times last.
+	// dirs get their metadata last, because new files would change their times and inherit their ACLs.
 	dirs []*tar.Header
 	buf  []byte
 	// changed is the newest ctime of the sender's files. It is zero if the sender is older than 0.4.
@@ -237,7 +237,7 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 		}
 	}
 	for _, d := range slices.Backward(t.dirs) {
-		if err := t.root.Chtimes(d.Name, d.ModTime, d.ModTime); err != nil {
+		if err := errors.Join(t.giveDir(d), t.root.Chtimes(d.Name, d.ModTime, d.ModTime)); err != nil {
 			return err
 		}
 	}
@@ -308,7 +308,12 @@ func (t *treeReceiver) dir(h *tar.Header) error {
 	}
 	if t.newOwner == nil {
 		t.dirs = append(t.dirs, h)
+		return nil
 	}
+	return t.giveDir(h)
+}
+
+func (t *treeReceiver) giveDir(h *tar.Header) error {
 	f, err := t.root.Open(h.Name)
 	if err != nil {
 		return err

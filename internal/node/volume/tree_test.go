@@ -77,6 +77,25 @@ func TestTreeRetainsSmallHoles(t *testing.T) {
 	}
 }
 
+func TestMovedFileInheritsNoACL(t *testing.T) {
+	// The version, and entries for the owner, user 1000, the group, the mask and others.
+	const acl = "\x02\x00\x00\x00" + "\x01\x00\x07\x00\xff\xff\xff\xff" + "\x02\x00\x07\x00\xe8\x03\x00\x00" +
+		"\x04\x00\x05\x00\xff\xff\xff\xff" + "\x10\x00\x07\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
+	k := newTestManager(t)
+	from, files := k.createTestVolume(t)
+	to, there := k.createTestVolume(t)
+	if err := errors.Join(os.WriteFile(files+"/older", nil, 0o640), syscall.Setxattr(files, "system.posix_acl_default", []byte(acl), 0)); err != nil {
+		t.Fatal(err)
+	}
+	k.serveFileRequest(t, "PUT", string(to)+"/tree?exact=true", k.serveFileRequest(t, "GET", string(from)+"/tree?exact=true", &bytes.Buffer{}).Body)
+	if _, err := syscall.Getxattr(there+"/older", "system.posix_acl_access", nil); !errors.Is(err, syscall.ENODATA) {
+		t.Errorf("the file has an ACL: %v", err)
+	}
+	if _, err := syscall.Getxattr(there, "system.posix_acl_default", nil); err != nil {
+		t.Errorf("the directory's default ACL: %v", err)
+	}
+}
+
 func TestTreeUploadCannotEscapeVolume(t *testing.T) {
 	k := newTestManager(t)
 	id, files := k.createTestVolume(t)

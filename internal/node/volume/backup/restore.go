@@ -61,7 +61,7 @@ func (v *Repository) fetchTree(ctx context.Context, name, to string) error {
 type restorer struct {
 	root *os.Root
 	from *unpacker
-	// open are the directories that may still get entries, which would change their times.
+	// open are the directories that may still get entries, which would change their times and inherit their ACLs.
 	open []*entry
 }
 
@@ -102,7 +102,7 @@ func (v *Repository) fill(ctx context.Context, dir, list string) error {
 	}
 }
 
-// leave sets the times of the open directories that do not contain path.
+// leave sets the metadata of the open directories that do not contain path.
 func (r *restorer) leave(path string) error {
 	for len(r.open) > 0 {
 		d := r.open[len(r.open)-1]
@@ -110,7 +110,11 @@ func (r *restorer) leave(path string) error {
 			return nil
 		}
 		r.open = r.open[:len(r.open)-1]
-		if err := r.root.Chtimes(string(d.Path), time.Unix(0, d.MTime), time.Unix(0, d.MTime)); err != nil {
+		f, err := r.root.Open(string(d.Path))
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(give(f, d), f.Close(), r.root.Chtimes(string(d.Path), time.Unix(0, d.MTime), time.Unix(0, d.MTime))); err != nil {
 			return err
 		}
 	}
@@ -135,11 +139,7 @@ func (r *restorer) put(ctx context.Context, e *entry) error {
 		}
 	}
 	r.open = append(r.open, e)
-	d, err := r.root.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(give(d, e), d.Close())
+	return nil
 }
 
 func give(f *os.File, e *entry) error {
