@@ -2,6 +2,7 @@ package compat
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -30,8 +31,9 @@ type interruptedWrite struct {
 	Written uintptr              `json:"written"`
 }
 
-// writesKey has the interrupted writes in a checkpoint, as JSON by thread ID. Sentries that do not know the key can still load a string.
-const writesKey = "cloister.writes"
+// writesKey returns the key of the interrupted writes in a checkpoint. The value is JSON by thread ID, which older sentries can load too.
+// They ignore it and save it again, so the key has the number of saves and restores so far.
+func writesKey(k *kernel.Kernel) string { return fmt.Sprint("cloister.writes.", k.CheckpointGen().Count) }
 
 func installWrites() {
 	buffer := func(_ *kernel.Task, a arch.SyscallArguments) []hostarch.AddrRange {
@@ -124,17 +126,21 @@ func WithSavableWrites(k *kernel.Kernel, save func() error) error {
 			return ours
 		})
 	}
-	text, _ := json.Marshal(writes) //nolint:errchkjson // only numbers
-	k.AddStateToCheckpoint(writesKey, string(text))
-	defer RestoreWrites(k)
+	if len(writes) > 0 {
+		text, _ := json.Marshal(writes) //nolint:errchkjson // only numbers
+		k.AddStateToCheckpoint(writesKey(k), string(text))
+		defer takeWrites(k, writesKey(k))
+	}
 	return save()
 }
 
-// RestoreWrites gives the tasks of a checkpoint their interrupted writes. Preconditions: they do not run.
-func RestoreWrites(k *kernel.Kernel) {
+// RestoreWrites gives the tasks of a checkpoint their interrupted writes. Preconditions: the restored kernel has not started.
+func RestoreWrites(k *kernel.Kernel) { takeWrites(k, writesKey(k)) }
+
+func takeWrites(k *kernel.Kernel, key string) {
 	var writes map[kernel.ThreadID]*interruptedWrite
-	text, _ := k.PopCheckpointState(writesKey).(string)
-	_ = json.Unmarshal([]byte(text), &writes) // an older checkpoint has none
+	text, _ := k.PopCheckpointState(key).(string)
+	_ = json.Unmarshal([]byte(text), &writes) // most checkpoints have none
 	for id, w := range writes {
 		if t := k.TaskSet().Root.TaskWithID(id); t != nil {
 			t.RegisterWork(w)
