@@ -40,7 +40,7 @@ func runJob(t *testing.T, size jobSize, rounds int) {
 // round returns one of each kind of planned maintenance. It never restarts the first node or the proxy, so that their leaks add up.
 func (j *job) round() []maintenance {
 	c := j.cluster
-	restart := func(m *harness.Machine) { m.Signal(syscall.SIGTERM); m.Again() }
+	restart := func(m *harness.Machine, flags ...string) { m.Signal(syscall.SIGTERM); m.Again(flags...) }
 	return []maintenance{
 		{"drain a node", func() { j.drain(c.Nodes[0]); j.cli("node", "uncordon", c.Nodes[0].Name) }},
 		{"restart a node's daemon", func() { restart(c.Nodes[1]); j.awaitNode(c.Nodes[1]) }},
@@ -55,7 +55,7 @@ func (j *job) round() []maintenance {
 			j.awaitNode(m)
 		}},
 		{"add a node", j.addNode},
-		{"restart the leader", func() { restart(c.Leader()); c.Leader() }},
+		{"restart the leader", func() { restart(c.Leader(), "--server-only"); c.Leader() }},
 		{"drain and remove a node", func() {
 			m := c.Nodes[1]
 			j.drain(m)

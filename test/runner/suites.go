@@ -135,8 +135,7 @@ func clusterParts() []part {
 			tier: tierIntegration, paths: append(hosts("cluster_", "fleet_", "http_proxy_", "launch_", "roles_", "servers_"), "test/chaos"), timeout: hostTimeout,
 			first: []string{"TestChaos", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"}, alone: []string{"TestFailover"},
 		},
-		{tier: tierIntegration, paths: []string{"test/chaos"}, tests: []string{"TestJob"}, alone: []string{"TestJob"}, weight: twoCPUs, timeout: 20 * time.Minute},
-		{tier: tierFull, paths: []string{"test/chaos"}, tests: []string{"TestWholeJob", "TestJobWithPowerLoss"}, weight: twoCPUs, timeout: 2 * time.Hour},
+		{tier: tierFull, paths: []string{"test/chaos"}, tests: []string{"TestJob", "TestWholeJob", "TestJobWithPowerLoss"}, weight: twoCPUs, timeout: 2 * time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "test/chaos"}, weight: twoCPUs, timeout: 30 * time.Minute,
 			tests: []string{
