@@ -238,6 +238,9 @@ func (d *daemon) build(ctx context.Context) error {
 			return err
 		}
 	}
+	if d.member != nil && d.node != nil {
+		d.member.denial = d.node.agent.Denial
+	}
 	return nil
 }
 

@@ -173,9 +173,9 @@ func (s *Server) httpServer(ctx context.Context) *http.Server {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.handler.ServeHTTP(w, r) }
 
 // limitRequest rejects an oversized request as invalid. Connect would report ResourceExhausted, which the SDKs take for a rate limit.
-func limitRequest(pattern string, next http.Handler) (string, http.Handler) {
+func limitRequest(_ string, next http.Handler) http.Handler {
 	failure := connect.NewErrorWriter()
-	return pattern, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength <= maxMessageBytes || r.URL.Path == processconnect.ProcessStreamInputProcedure {
 			next.ServeHTTP(w, r)
 			return
@@ -193,8 +193,8 @@ func (s *Server) routes() http.Handler {
 		connect.WithCompressMinBytes(neverCompress),
 	}
 	once := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.runOnce))
-	_, processes := limitRequest(processconnect.NewProcessHandler(&processService{s}, connect.WithHandlerOptions(options...), once))
-	_, files := limitRequest(filesystemconnect.NewFilesystemHandler(&filesystemService{s}, connect.WithHandlerOptions(options...), once))
+	processes := limitRequest(processconnect.NewProcessHandler(&processService{s}, connect.WithHandlerOptions(options...), once))
+	files := limitRequest(filesystemconnect.NewFilesystemHandler(&filesystemService{s}, connect.WithHandlerOptions(options...), once))
 	s.handleCalls(mux, "", resume.Service, processes)
 	s.handleCalls(mux, "", resume.FileService, files)
 	s.handleCalls(mux, "GET ", resume.FilePath, http.HandlerFunc(s.getFiles))

@@ -25,8 +25,8 @@ import (
 
 func (r *rig) agentURL() string { return "http://" + r.addr + "/sandbox/" + string(testID) + "/49983" }
 
-// transfer uploads a file, or downloads it if content is nil.
-func (r *rig) transfer(t *testing.T, c *http.Client, path string, content []byte) *http.Response {
+// transfer uploads a file, or downloads it if content is nil. It returns the body of the response.
+func (r *rig) transfer(t *testing.T, c *http.Client, path string, content []byte) ([]byte, error) {
 	t.Helper()
 	method := http.MethodPost
 	if content == nil {
@@ -41,8 +41,11 @@ func (r *rig) transfer(t *testing.T, c *http.Client, path string, content []byte
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = res.Body.Close() })
-	return res
+	defer func() { _ = res.Body.Close() }()
+	if res.StatusCode != http.StatusOK {
+		t.Fatalf("%s %s: %s", method, path, res.Status)
+	}
+	return io.ReadAll(res.Body)
 }
 
 func randomBytes(seed byte, n int) []byte {
@@ -60,8 +63,8 @@ func TestFileCallsSurviveBrokenConnections(t *testing.T) {
 	for i := range 16 {
 		data, path := randomBytes(byte(i), []int{1, 3000, 100_000, 3 << 20}[i%4]), fmt.Sprint(dir, "/", i)
 		d.most.Store(int64(2*len(data) + 2500))
-		if res := r.transfer(t, c, path, data); res.StatusCode != http.StatusOK {
-			t.Fatalf("upload %d: %s", i, res.Status)
+		if _, err := r.transfer(t, c, path, data); err != nil {
+			t.Fatalf("upload %d: %v", i, err)
 		}
 		if _, err := files.MakeDir(t.Context(), &filesystem.MakeDirRequest{Path: path + ".d"}); err != nil {
 			t.Fatal(err)
@@ -70,7 +73,7 @@ func TestFileCallsSurviveBrokenConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.most.Store(int64(len(data)/2 + 2500))
-		if got, err := io.ReadAll(r.transfer(t, c, path+".d/file", nil).Body); err != nil || !bytes.Equal(got, data) {
+		if got, err := r.transfer(t, c, path+".d/file", nil); err != nil || !bytes.Equal(got, data) {
 			t.Fatalf("download %d: %d of %d bytes, %v", i, len(got), len(data), err)
 		}
 	}
@@ -85,7 +88,7 @@ func TestDownloadOfAChangedFileIsNotContinued(t *testing.T) {
 	r.mu.Lock()
 	r.onDial = func() { _ = os.WriteFile(path, randomBytes(1, 2<<20+int(dials.Add(1))), 0o600) }
 	r.mu.Unlock()
-	if got, err := io.ReadAll(r.transfer(t, client(t), path, nil).Body); err == nil {
+	if got, err := r.transfer(t, client(t), path, nil); err == nil {
 		t.Errorf("got %d bytes of %d versions", len(got), dials.Load())
 	}
 }

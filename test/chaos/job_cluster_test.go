@@ -153,7 +153,7 @@ func (j *job) addProxy() {
 
 // forward connects a client to the next server that listens.
 func (j *job) forward(conn net.Conn, turn int) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	for i := range j.cluster.Servers {
 		server, err := j.cluster.Servers[(turn+i)%len(j.cluster.Servers)].Dial(j.t.Context(), "tcp", jobAPI)
 		if err == nil {

@@ -105,7 +105,7 @@ func (j *job) cleanUp(idle map[string]usage) {
 		}
 	}
 	began := time.Now()
-	for j.findLeaks(idle) != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) { //nolint:revive // the conditions wait
+	for j.findLeaks(idle) != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) {
 	}
 	for _, m := range j.hosts() {
 		j.t.Logf("%s after %s: %+v; idle: %+v", m.Name, time.Since(began).Round(time.Second), usageOf(m), idle[j.roleOf(m)])

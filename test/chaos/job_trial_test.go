@@ -87,7 +87,7 @@ func (j *job) run(steps []maintenance) []result {
 	var done sync.WaitGroup
 	done.Go(func() {
 		defer close(due)
-		defer in.Close()
+		defer func() { _ = in.Close() }()
 		next := 0
 		for n := range j.trials {
 			if next < len(steps) && n == (2*next+1)*j.trials/(2*len(steps)) {
@@ -116,7 +116,7 @@ func (j *job) run(steps []maintenance) []result {
 			mu.Unlock()
 		}
 		go func() { // if the program has crashed, the remaining trials fail
-			for range slots { //nolint:revive // only drains
+			for range slots {
 			}
 		}()
 	})

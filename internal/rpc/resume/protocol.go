@@ -32,10 +32,12 @@ const (
 	// DroppedHeader is the number of requested bytes that the agent no longer has.
 	DroppedHeader = "Cloister-Dropped"
 
-	// Service and FileService start the paths of the calls. FilePath is that of uploads and downloads.
-	Service     = "/process.Process/"
+	// Service starts the paths of the calls for processes.
+	Service = "/process.Process/"
+	// FileService starts those of the calls for files.
 	FileService = "/filesystem.Filesystem/"
-	FilePath    = "/files"
+	// FilePath is the path of uploads and downloads.
+	FilePath = "/files"
 	// Prefix starts the path of each request that belongs to an earlier call.
 	Prefix = "/resume"
 	// AckPath acknowledges the output up to OffsetHeader. Without that header, it gives the call up.

@@ -18,7 +18,7 @@ func TestContainersOnV2(t *testing.T) { runContainerTests(t, "", "-test.skip=^Te
 
 // TestContainersUnderAppArmor gives the host a profile that denies the guests' programs everything. It must not attach inside a guest.
 func TestContainersUnderAppArmor(t *testing.T) {
-	const setup = `mount -t securityfs securityfs /sys/kernel/security
+	const setup = `mount -t securityfs none /sys/kernel/security
 echo 'profile host /{probe,guest} {}' | apparmor_parser --replace --skip-cache
 if /guest exit 0; then echo the profile has no effect; exit 1; fi`
 	runContainerTests(t, setup, "-test.run=^Test(Denials|RootCanAdminister|MountPaths|SetAddress|UnmountFindsAMovedMount)$", "apparmor")
