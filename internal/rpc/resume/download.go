@@ -52,7 +52,7 @@ func (d *download) Read(p []byte) (int, error) {
 }
 
 func (d *download) reconnect() bool {
-	d.call.began = time.Now() // the version decides, however long the download has taken
+	d.call.began = time.Now()                                // the version decides, however long the download has taken
 	res, err := d.call.persist(d.ctx, func() *http.Request { //nolint:bodyclose // it becomes d.body
 		r := d.call.repetition(d.ctx, nil)
 		r.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))

@@ -33,7 +33,9 @@ type interruptedWrite struct {
 
 // writesKey returns the key of the interrupted writes in a checkpoint. The value is JSON by thread ID, which older sentries can load too.
 // They ignore it and save it again, so the key has the number of saves and restores so far.
-func writesKey(k *kernel.Kernel) string { return fmt.Sprint("cloister.writes.", k.CheckpointGen().Count) }
+func writesKey(k *kernel.Kernel) string {
+	return fmt.Sprint("cloister.writes.", k.CheckpointGen().Count)
+}
 
 func installWrites() {
 	buffer := func(_ *kernel.Task, a arch.SyscallArguments) []hostarch.AddrRange {
