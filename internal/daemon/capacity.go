@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
@@ -59,7 +60,7 @@ func mostFreePath(cfg *config.Config) string { return filepath.Join(cfg.DataDir,
 // remember records that space, unless the disk is near a shortage.
 func (m *diskMonitor) remember(free int64) {
 	if free/2 >= int64(m.cfg.ReservedDisk) {
-		_ = os.WriteFile(mostFreePath(m.cfg), strconv.AppendInt(nil, free, 10), 0o600) // without it, a start measures again
+		_ = durable.Write(mostFreePath(m.cfg), strconv.AppendInt(nil, free, 10), 0o600) // without it, a start measures again
 	}
 }
 
