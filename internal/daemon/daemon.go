@@ -14,8 +14,8 @@
 // Start order: lock, storage, store, server, link, node, proxy, listeners; then their loops in the same order. With a server and a node,
 // the daemon then builds the default template and tests a sandbox before it reports ready.
 //
-// Stop order: listeners (in-flight requests finish), loops, proxy, node, link, server, store, lock. Sandboxes continue to run, and their
-// storage stays mounted. If the whole host is shutting down, the node first saves its sandboxes (host_shutdown.go).
+// Stop order: listeners and the node's RPCs (in-flight requests finish), loops, proxy, node, link, server, store, lock. Sandboxes continue to
+// run, and their storage stays mounted. If the whole host is shutting down, the node first saves its sandboxes (host_shutdown.go).
 package daemon
 
 import (
@@ -266,6 +266,7 @@ func (d *daemon) serve(ctx context.Context) error {
 		}
 		fronts.Go(func() error { return bootstrap{d, d.server}.run(frontCtx) })
 		err = fronts.Wait()
+		d.drainCalls(loopCtx) // after this server's own requests, which may need its node
 	}
 	if !d.hostStops.Load() {
 		d.log.InfoContext(ctx, "stopping; sandboxes continue to run")

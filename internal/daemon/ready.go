@@ -45,6 +45,16 @@ func (d *daemon) announceShutdown(ctx context.Context) {
 	}
 }
 
+// drainCalls lets a joined node finish the server's calls in flight.
+func (d *daemon) drainCalls(ctx context.Context) {
+	if d.node == nil || d.member == nil || d.hostStops.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.cfg.ShutdownGrace)
+	defer cancel()
+	d.member.calls.Drain(ctx)
+}
+
 // linger delays a joined proxy's shutdown after depart, so that load balancers that poll /readyz remove it before its listener closes. It
 // returns early on a signal or when ctx is done.
 func (d *daemon) linger(ctx context.Context) {

@@ -23,10 +23,15 @@ func Confirmed(ctx context.Context) context.Context {
 	return context.WithValue(ctx, automaticKey{}, false)
 }
 
+func isAutomatic(ctx context.Context) bool {
+	automatic, _ := ctx.Value(automaticKey{}).(bool)
+	return automatic
+}
+
 // MayDelete is the gate for deletions. It is closed to automatic ones during a restore, because a restored record can make current data
 // look expired or orphaned. The clients that Agent returns check it themselves. Errors: ErrUnavailable.
 func (c *Cluster) MayDelete(ctx context.Context) error {
-	if automatic, _ := ctx.Value(automaticKey{}).(bool); automatic && c.Restoring.Load() {
+	if isAutomatic(ctx) && c.Restoring.Load() {
 		return errdefs.Unavailablef("automatic deletions wait for `cloister restore finish`")
 	}
 	return nil

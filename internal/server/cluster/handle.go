@@ -52,18 +52,19 @@ func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, erro
 	return Handle{Sandbox: box, Agent: agent}, err
 }
 
-// restartWait is how long a request waits for a planned restart of a node's daemon.
-const restartWait = 10 * time.Second
-
-// AwaitRestart waits for a cordoned node that has announced its shutdown and disconnected, as it does in an upgrade. It reports whether it
-// has waited.
-func (c *Cluster) AwaitRestart(ctx context.Context, node types.NodeID) (waited bool) {
-	for end := time.Now().Add(restartWait); c.Nodes.isRestarting(node) && time.Now().Before(end); waited = true {
-		if _, connected := c.agents.Agent(node); connected || !retry.Wait(ctx, pollInterval) {
-			break
+// ResolveSteady is Resolve, but also waits for the end of a pause that is part of a move or a restart of the sandbox.
+func (c *Cluster) ResolveSteady(ctx context.Context, id types.SandboxID) (Handle, error) {
+	wait, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
+	defer cancel()
+	for {
+		h, err := c.Resolve(wait, id)
+		if cause := h.Sandbox.Cause; err != nil || h.Sandbox.State == types.StateRunning || cause != types.CauseMove && cause != types.CauseRestart {
+			return h, err
+		}
+		if !retry.Wait(wait, pollInterval) {
+			return h, errdefs.Unavailablef("sandbox %s is paused for a %s; retry later", id, h.Sandbox.Cause)
 		}
 	}
-	return waited
 }
 
 // awaitArrival returns a sandbox once it is not being moved. Errors: ErrNotFound, ErrUnavailable.
@@ -91,11 +92,15 @@ func (c *Cluster) Refresh(ctx context.Context, h Handle) (types.Sandbox, error) 
 	return c.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 }
 
-// Command runs command, and retries it while the node rejects it because the sandbox is in a transient state. If the sandbox moves to
-// another node, Command updates h, so command must read h on every call.
+// Command runs command, and retries it while the sandbox is in a transient state or its node restarts. If the sandbox moves to another
+// node, Command updates h, so command must read h on every call.
 func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.Context) error) error {
 	for {
+		began := time.Now()
 		err := wire.FromNode(h.Sandbox.NodeID, command(ctx))
+		if errors.Is(err, errdefs.ErrUnavailable) && c.followRestart(ctx, h, began) {
+			continue
+		}
 		if !errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, errdefs.ErrNotFound) {
 			return err
 		}
@@ -116,6 +121,17 @@ func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.C
 			return err
 		}
 	}
+}
+
+// ShortCommand is Command with CallDeadline for each attempt, and CreateDeadline for all.
+func (c *Cluster) ShortCommand(ctx context.Context, h *Handle, command func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
+	defer cancel()
+	return c.Command(ctx, h, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, c.Limits.CallDeadline)
+		defer cancel()
+		return command(ctx)
+	})
 }
 
 // followMove updates h if the sandbox has moved or is moving to another node, and reports whether it did.

@@ -79,6 +79,9 @@ func (f *NodeTable) Sweep(now time.Time, stalled time.Duration) []Transition {
 		}
 		m.lastSeen = m.lastSeen.Add(min(stalled, max(0, now.Sub(m.lastSeen))))
 		state := f.limits.stateAfter(now.Sub(m.lastSeen))
+		if state == types.NodeDown && f.mayStillRestart(m, now.Sub(m.lastSeen)) {
+			state = types.NodeSuspect
+		}
 		switch {
 		case state == types.NodeReady:
 		case state != m.state:

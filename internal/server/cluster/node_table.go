@@ -71,10 +71,11 @@ type nodeEntry struct {
 	// announced is the state that was last announced. disconnected is set if the link closed after the last heartbeat.
 	announced    types.NodeState
 	disconnected bool
-	// stopped is set if the node's last report announced a shutdown.
-	stopped  bool
-	lastSeen time.Time
-	load     Load
+	// stopped is set if the node's last report announced a shutdown. restartedAt is when it last returned from one.
+	stopped     bool
+	restartedAt time.Time
+	lastSeen    time.Time
+	load        Load
 	// inFlight counts the reservations. unseen has those that load does not include yet, oldest first.
 	inFlight int
 	unseen   []*Reservation
@@ -198,7 +199,7 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 		m.load.Capacity, m.load.Version = n.Capacity, 0
 		m.unseen, m.inFlight, m.settings = old.unseen, old.inFlight, old.settings
 		m.state, m.stateAt, m.seenSinceStart, m.announced = old.state, old.stateAt, old.seenSinceStart, old.announced
-		m.vmsPending = old.vmsPending
+		m.vmsPending, m.stopped, m.restartedAt = old.vmsPending, old.stopped, old.restartedAt // a stopping node may register too
 	}
 	m.mergeLabels()
 	f.members[n.ID] = m
@@ -238,44 +239,33 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 		Creating: max(m.load.Creating, m.inFlight), Warm: m.load.Warm, Failures: m.failures,
 		UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, DiskPressure: m.load.DiskPressure, Reserve: m.load.Reserve,
 	}
+	if m.restarting() {
+		f.views[i].State = types.NodeSuspect
+	}
 	if len(m.load.Problems) > 0 {
 		f.views[i].Problem = m.load.Problems[0].Check
 	}
 }
 
-// Heartbeat records a node's heartbeat and load, and reports whether the node was down. Errors: ErrConflict if epoch is not the current
-// registration.
-func (f *NodeTable) Heartbeat(id types.NodeID, epoch int64, load *agentv1.Load, now time.Time) (back bool, err error) {
+// Heartbeat records a node's heartbeat and load, and reports whether the node was down. stopping announces its shutdown. Errors:
+// ErrConflict if epoch is not the current registration.
+func (f *NodeTable) Heartbeat(id types.NodeID, epoch int64, load *agentv1.Load, stopping bool, now time.Time) (back bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.members[id]
 	if m == nil || m.epoch != epoch || epoch == 0 {
 		return false, errdefs.Conflictf("node %s: epoch %d is not its current registration; register again", id, epoch)
 	}
-	back, m.stopped = m.state == types.NodeDown, false
+	if m.stopped && !stopping {
+		m.restartedAt = time.Now()
+	}
+	back, m.stopped = m.state == types.NodeDown, stopping
 	f.heartbeat(m, now)
 	if load != nil {
 		f.setLoad(m, load)
 	}
 	f.refresh(id, nil)
 	return back, nil
-}
-
-// MarkStopping records that a node is shutting down, so that missed heartbeats are expected.
-func (f *NodeTable) MarkStopping(id types.NodeID) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		m.stopped = true
-	}
-}
-
-// isRestarting reports whether a cordoned node has announced its shutdown and is not down yet.
-func (f *NodeTable) isRestarting(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[id]
-	return m != nil && m.stopped && m.cordoned() && m.state != types.NodeDown
 }
 
 // heartbeat records a heartbeat. It requires mu.

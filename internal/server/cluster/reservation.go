@@ -43,6 +43,16 @@ func (f *NodeTable) Reserve(node types.NodeID, size types.Resources, runs bool) 
 	return r
 }
 
+// InFlight returns the number of reservations on a node.
+func (f *NodeTable) InFlight(node types.NodeID) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if m := f.members[node]; m != nil {
+		return m.inFlight
+	}
+	return 0
+}
+
 // hold requires the table's mu.
 func (r *Reservation) hold(node types.NodeID, size types.Resources, runs bool) {
 	f := r.table

@@ -48,9 +48,9 @@ func TestRequestWaitsForAPlannedRestart(t *testing.T) {
 		want                error
 	}{
 		"upgrade":         {true, true, 3 * time.Second, 3 * time.Second, nil},
-		"does not return": {true, true, time.Minute, 10 * time.Second, errdefs.ErrUnavailable},
+		"does not return": {true, true, time.Minute, 45 * time.Second, errdefs.ErrUnavailable},
 		"crash":           {true, false, 3 * time.Second, 0, errdefs.ErrUnavailable},
-		"shutdown":        {false, true, 3 * time.Second, 0, errdefs.ErrUnavailable},
+		"plain restart":   {false, true, 3 * time.Second, 3 * time.Second, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -88,7 +88,10 @@ func TestKillOfAVolumesWriterIsNotDeferred(t *testing.T) {
 			t.Errorf("kill on a disconnected node: %v, want ErrUnavailable", err)
 		}
 		c.Cluster.Nodes.SetSettings(c.Node.ID, types.NodeSettings{Cordoned: true})
-		c.Cluster.Nodes.MarkStopping(c.Node.ID)
+		c.Node.Stopping = true
+		if err := c.Report(t, c.Node, false); err != nil {
+			t.Fatal(err)
+		}
 		time.AfterFunc(3*time.Second, func() { c.Agents.Set(c.Node.ID, c.Node) })
 		if err := c.Sandboxes.Kill(t.Context(), box.ID); err != nil || c.Node.Has(box.ID) != agentv1.State_STATE_UNSPECIFIED {
 			t.Errorf("kill during an upgrade: %v, and the node has the sandbox as %s", err, c.Node.Has(box.ID))

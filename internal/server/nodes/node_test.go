@@ -87,7 +87,7 @@ func TestStoppedNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Nodes.NodeUnreachable("aaaaaa")
-		servertest.Sleep(20 * time.Second)
+		servertest.Sleep(50 * time.Second)
 		all, err := c.Cluster.Events(t.Context(), cluster.EventQuery{})
 		if err != nil || len(all) != 3 || all[1].Message != "node node-aaaaaa stopped" ||
 			!strings.HasPrefix(all[2].Message, "node node-aaaaaa is down: it stopped ") {

@@ -132,12 +132,9 @@ func missingEngines(reported map[string]string) (out map[string]string) {
 // heartbeat records a node's heartbeat and emits an event if its disk pressure changed. It reports whether the node was down.
 func (ns *Manager) heartbeat(ctx context.Context, node types.NodeID, req *nodev1.ReportRequest, now time.Time) (back bool, err error) {
 	had, evacuating := ns.cluster.Nodes.DiskPressure(node), ns.cluster.Nodes.IsEvacuating(node)
-	if back, err = ns.cluster.Nodes.Heartbeat(node, req.GetEpoch(), req.GetLoad(), now); err == nil {
+	if back, err = ns.cluster.Nodes.Heartbeat(node, req.GetEpoch(), req.GetLoad(), req.GetStopping(), now); err == nil {
 		ns.emitDiskEvent(ctx, node, had)
 		ns.emitEvacuationEvent(ctx, node, evacuating)
-		if req.GetStopping() {
-			ns.cluster.Nodes.MarkStopping(node)
-		}
 	}
 	return back, err
 }

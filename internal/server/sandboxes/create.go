@@ -82,12 +82,33 @@ func (c *Manager) create(ctx context.Context, req *CreateRequest) (types.Sandbox
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	o, err := c.prepare(ctx, req)
-	if wait > 0 && err == nil {
-		return c.createInTurn(ctx, req, &o, wait)
+	for restarts := time.Now().Add(c.cluster.Limits.CreateDeadline); ; {
+		began := time.Now()
+		o, err := c.prepare(ctx, req)
+		box, err := c.createPrepared(ctx, req, &o, wait, err)
+		if wait > 0 && isRefusal(err) || !c.awaitRestartFor(ctx, &o, began, restarts, err) {
+			return box, err
+		}
 	}
-	box, refusal := c.attempt(ctx, *req, &o, &room{node: c.cluster.Nodes.NewReservation()}, err)
-	if err == nil && req.Seat == "" && req.Metadata[types.KeyCreateWait] == "" && lacksCapacity(refusal) {
+}
+
+// awaitRestartFor is Cluster.AwaitRestartFor with a deadline.
+func (c *Manager) awaitRestartFor(ctx context.Context, o *createSpec, began, deadline time.Time, err error) bool {
+	if err == nil {
+		return false
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return c.cluster.AwaitRestartFor(ctx, o.request, began, err)
+}
+
+// createPrepared creates a sandbox, in turn if it may wait. o and invalid are the results of prepare.
+func (c *Manager) createPrepared(ctx context.Context, req *CreateRequest, o *createSpec, wait time.Duration, invalid error) (types.Sandbox, error) {
+	if wait > 0 && invalid == nil {
+		return c.createInTurn(ctx, req, o, wait)
+	}
+	box, refusal := c.attempt(ctx, *req, o, &room{node: c.cluster.Nodes.NewReservation()}, invalid)
+	if invalid == nil && req.Seat == "" && req.Metadata[types.KeyCreateWait] == "" && lacksCapacity(refusal) {
 		refusal = explainRefusal(refusal, "to wait for room, set the metadata "+types.KeyCreateWait+" or `cloister project create-wait`")
 	}
 	return box, refusal

@@ -133,7 +133,7 @@ func (c *Manager) bind(ctx context.Context, box *types.Sandbox, msg *agentv1.Cre
 }
 
 func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {
-	h, err := c.cluster.Resolve(ctx, id)
+	h, err := c.cluster.ResolveSteady(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
@@ -144,10 +144,8 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 }
 
 func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *types.EgressRules) (types.Sandbox, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
 	var resp *agentv1.SetEgressResponse
-	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
 		return err
 	})

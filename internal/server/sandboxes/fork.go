@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/injection"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -58,7 +60,7 @@ func ForkIDs(forks []Fork) []string {
 
 // Fork copies a running sandbox with its processes, memory, files, metadata, environment and outbound rules. The source continues to run.
 // Each fork succeeds or fails independently. If the caller cancels, Fork kills the forks that it has started.
-// Errors of the whole call: ErrInvalid, ErrNotFound, ErrConflict for a sandbox that is paused or on a cordoned node,
+// Errors of the whole call: ErrInvalid, ErrNotFound, ErrConflict for a sandbox that is paused, or whose forks could start only on a cordoned node,
 // ErrUnavailable.
 func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest) ([]Fork, error) {
 	if req.Count < 1 || req.Count > MaxForks {
@@ -69,7 +71,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 			return nil, err
 		}
 	}
-	h, err := c.cluster.Resolve(ctx, id)
+	h, err := c.cluster.ResolveSteady(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +79,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 		return nil, errdefs.Conflictf("sandbox %s is paused and cannot be forked: resume it first", id)
 	}
 	kind, err := c.saveKind(h.Sandbox.Project, h.Sandbox.Engine, req.Kind, filesOnlyFork)
-	if err = cmp.Or(err, c.cluster.Nodes.CheckSchedulable(h.Sandbox.NodeID), c.checkGuestStart(&h.Sandbox)); err != nil {
+	if err = cmp.Or(err, c.checkCordon(&h.Sandbox), c.checkGuestStart(&h.Sandbox)); err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	inject := c.injection.SpecOf(&h.Sandbox)
@@ -94,11 +96,12 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
 	defer c.saving.begin(saved)()
-	point, err := c.save(ctx, h, &agentv1.SnapshotRequest{Id: string(id), CheckpointId: saved, Kind: kind})
+	point, err := c.save(ctx, &h, &agentv1.SnapshotRequest{Id: string(id), CheckpointId: saved, Kind: kind})
 	if err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
-	defer c.removeForkCheckpoint(ctx, h, saved)
+	defer c.cluster.Nodes.Reserve(h.Sandbox.NodeID, types.Resources{}, false).Release(nil) // a drain must wait for the checkpoint
+	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
 	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
 	forks := c.startForks(ctx, h, msg, &inject, req.Count)
@@ -107,6 +110,14 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	return forks, nil
+}
+
+// checkCordon returns ErrConflict if a source's node is cordoned, and its forks can use no other.
+func (c *Manager) checkCordon(source *types.Sandbox) error {
+	if len(source.Volumes) == 0 && len(c.cluster.Nodes.Schedulable()) > 0 {
+		return nil
+	}
+	return c.cluster.Nodes.CheckSchedulable(source.NodeID)
 }
 
 // killForks kills forks whose IDs no caller will receive.
@@ -167,13 +178,27 @@ func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1
 	return out
 }
 
-// startFork starts a fork on the node of its source or, if that is full, on another. The source's volumes tie it to the node.
+// startFork is tryFork with a wait for the restart of a node that it needs.
 func (c *Manager) startFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (types.Sandbox, error) {
-	held := &room{node: c.cluster.Nodes.Reserve(source.NodeID, source.Resources, true)}
+	needs := scheduler.Request{Project: source.Project, Resources: source.Resources, Image: msg.GetCheckpointId(), Only: source.NodeID}
+	for {
+		began := time.Now()
+		if box, err := c.tryFork(ctx, source, msg); !c.cluster.AwaitRestartFor(ctx, needs, began, err) {
+			return box, err
+		}
+	}
+}
+
+// tryFork starts a fork on the node of its source or, if that is full or cordoned, on another. The source's volumes tie it to the node.
+func (c *Manager) tryFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (box types.Sandbox, refusal error) {
+	held := &room{node: c.cluster.Nodes.NewReservation()}
 	defer held.release()
-	box, refusal := c.cluster.CreateAt(ctx, held.node, msg)
-	if !lacksCapacity(refusal) || len(source.Volumes) > 0 {
-		return box, refusal
+	tied := len(source.Volumes) > 0
+	if refusal = c.cluster.Nodes.CheckSchedulable(source.NodeID); refusal == nil || tied { // a cordon does not end a fork in progress
+		box, refusal = c.cluster.CreateAt(ctx, c.cluster.Nodes.Reserve(source.NodeID, source.Resources, true), msg)
+		if !lacksCapacity(refusal) || tied {
+			return box, refusal
+		}
 	}
 	ask, err := c.Requirements(ctx, source, true)
 	if err != nil {
@@ -191,10 +216,10 @@ func (c *Manager) startFork(ctx context.Context, source *types.Sandbox, msg *age
 }
 
 // removeForkCheckpoint deletes the checkpoint of a fork from the source's node, and from those that have fetched it.
-func (c *Manager) removeForkCheckpoint(ctx context.Context, source cluster.Handle, checkpoint string) {
-	c.removeCheckpoint(ctx, source, checkpoint)
-	for _, node := range c.cluster.Nodes.Holders(checkpoint) {
-		if agent, err := c.cluster.Agent(node); err == nil && node != source.Sandbox.NodeID { // otherwise a sweep deletes it
+func (c *Manager) removeForkCheckpoint(ctx context.Context, source types.NodeID, checkpoint string) {
+	others := slices.DeleteFunc(c.cluster.Nodes.Holders(checkpoint), func(node types.NodeID) bool { return node == source })
+	for _, node := range append(others, source) {
+		if agent, err := c.cluster.Agent(node); err == nil { // otherwise a sweep deletes it
 			c.removeCheckpoint(ctx, cluster.Handle{Sandbox: types.Sandbox{NodeID: node}, Agent: agent}, checkpoint)
 		}
 	}

@@ -87,7 +87,7 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 	defer cancel()
 	msg := &agentv1.SnapshotRequest{Id: string(id), CheckpointId: templates.NewBuildID(), Kind: kind}
 	defer c.saving.begin(msg.GetCheckpointId())()
-	point, err := c.save(ctx, h, msg)
+	point, err := c.save(ctx, &h, msg)
 	if err != nil {
 		return templates.Snapshot{}, fmt.Errorf("snapshot sandbox %s: %w", id, err)
 	}
@@ -108,10 +108,10 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 	return out, nil
 }
 
-// save creates a checkpoint on the node, and cleans up if the outcome is unknown.
-func (c *Manager) save(ctx context.Context, h cluster.Handle, msg *agentv1.SnapshotRequest) (*agentv1.Checkpoint, error) {
+// save creates a checkpoint on the node, and cleans up if the outcome is unknown. It updates h if the sandbox moves first.
+func (c *Manager) save(ctx context.Context, h *cluster.Handle, msg *agentv1.SnapshotRequest) (*agentv1.Checkpoint, error) {
 	var resp *agentv1.SnapshotResponse
-	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+	err := c.cluster.Command(ctx, h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.Snapshot(ctx, msg)
 		return err
 	})
@@ -120,7 +120,7 @@ func (c *Manager) save(ctx context.Context, h cluster.Handle, msg *agentv1.Snaps
 		return nil, cluster.NotFound(h.Sandbox.ID)
 	case err != nil:
 		if errors.Is(err, errdefs.ErrUnavailable) { // it may exist despite the error
-			c.removeCheckpoint(ctx, h, msg.GetCheckpointId())
+			c.removeCheckpoint(ctx, *h, msg.GetCheckpointId())
 		}
 		return nil, err
 	}

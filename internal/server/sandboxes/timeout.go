@@ -30,17 +30,15 @@ func (c *Manager) setTimeout(ctx context.Context, id types.SandboxID, timeout ti
 			return types.Sandbox{}, err
 		}
 	}
-	h, err := c.cluster.Resolve(ctx, id)
+	h, err := c.cluster.ResolveSteady(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	if h.Sandbox.State == types.StatePaused {
 		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused and has no timeout until it is resumed; connect to it with a timeout instead", id)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
 	var resp *agentv1.SetTimeoutResponse
-	err = c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
+	err = c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.SetTimeout(ctx, &agentv1.SetTimeoutRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(timeout), ExtendOnly: extend,
 		})
