@@ -25,6 +25,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/leader"
 	"github.com/cloister-dev/cloister/internal/server/servers"
 	"github.com/cloister-dev/cloister/internal/server/store"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // groupRole is one of several servers: what it runs whether or not it leads.
@@ -100,6 +101,7 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 		return err
 	}
 	local.HandleFunc("GET "+servers.ImagePath, g.standby.ServeImage)
+	local.Handle("GET "+servers.UploadPath, templates.UploadHandler(d.path("server", "uploads")))
 	local.Handle(upgrade.Path, upgrades{d}.newAgent())
 	g.elector.Register(d.metrics)
 	return g.buildMembers(ctx)

@@ -179,6 +179,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 	}
 	if plane.leader != nil {
 		cfg.Limits.TemplatePlacement = cmp.Or(cfg.Limits.TemplatePlacement, minTemplateCopies)
+		cfg.FetchUpload = plane.leader.Standby.FetchUpload
 		cfg.ReplicateImage = func(ctx context.Context, digest, path string) (func(), error) {
 			return s.Servers.ReplicateImage(ctx, digest, path)
 		}

@@ -140,6 +140,8 @@ type Config struct {
 	Dir string
 	// UploadDir stores the files that builds copy from. It is created with the first upload.
 	UploadDir string
+	// FetchUpload is nil on a single server.
+	FetchUpload templates.FetchUpload
 	// Webhooks stores the webhooks, which are disabled if it is nil. Outbound restricts the connections made on behalf of callers other
 	// than cluster administrators.
 	Webhooks webhook.Records
@@ -254,6 +256,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 
 func (s *Server) setUpTemplates(cfg *Config, uploadSecret []byte) {
 	s.Templates = templates.New(s.Cluster, cfg.Templates, cfg.UploadDir, uploadSecret)
+	s.Templates.Recipes, s.Templates.Fetch = cfg.documents("build-recipes"), cfg.FetchUpload
 	s.Images = imagecache.New(s.Cluster, s.Templates)
 }
 

@@ -21,9 +21,10 @@ const (
 	confirmTimeout = 3 * time.Second
 	// buildTimeout limits the time to build a control plane.
 	buildTimeout = time.Minute
-	// drainReads and drainWrites are how long a step-down waits for the requests in flight. Many reads are streams.
+	// drainReads and drainWrites are how long a step-down waits for the requests in flight. Many reads are streams. The SDKs
+	// repeat no create that was cut off, but wait a minute for one that is held meanwhile.
 	drainReads  = time.Second
-	drainWrites = 10 * time.Second
+	drainWrites = 30 * time.Second
 )
 
 // term is this server's period as the leader. Elector.mu guards its fields after end.

@@ -18,7 +18,7 @@ import (
 )
 
 // stepDownTimeout limits the wait for a new leader.
-const stepDownTimeout = 30 * time.Second
+const stepDownTimeout = time.Minute
 
 // StepDown makes the leader hand over to a standby, or to any if to is empty, and returns the new leader once it serves.
 func StepDown(ctx context.Context, api *client.Client, to string) (client.Server, error) {

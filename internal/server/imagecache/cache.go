@@ -182,7 +182,7 @@ func (c *Cache) await(ctx context.Context, k key, build string) (types.Template,
 			return t, b, errdefs.Conflictf("image %s was deleted during its pull", k.image)
 		case b.State == types.BuildFailed:
 			return t, b, templates.PullError(k.image.String(), b.Error, b.RetryAt)
-		case !retry.Wait(ctx, pollInterval):
+		case c.cluster.Queue.IsClosed() || !retry.Wait(ctx, pollInterval): // the next leader continues the pull
 			return t, b, errdefs.Unavailablef("image %s is still being pulled after %v; retry, or wait for it with `cloister template pull %[1]s`",
 				k.image, time.Since(b.CreatedAt).Round(time.Second))
 		}

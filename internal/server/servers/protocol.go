@@ -13,13 +13,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/audit"
 )
 
-// The paths of the requests between servers. Every server serves ImagePath, and the leader serves the others.
+// The paths of the requests between servers. Every server serves ImagePath and UploadPath, and the leader serves the others.
 const (
 	heartbeatPath = "/heartbeat"
 	copyPath      = "/copy"
 	feedPath      = "/feed"
 	// ImagePath is followed by a digest.
 	ImagePath = "/images/"
+	// UploadPath is followed by the stored name of an upload.
+	UploadPath = "/uploads/"
 )
 
 const (

@@ -241,8 +241,13 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 		next.release()
 		return t, b, err
 	}
-	next.message.Resources = wire.ResourcesToWire(b.Resources)
-	next.message.DefaultResources = b.Resources == c.cluster.Limits.DefaultResources
+	c.setSize(&next, b.Resources)
+	if !belongsToCluster(&t) { // the cluster repeats its own builds
+		if next.recipe = (&retainedRecipe{Recipe: r}); !next.queued {
+			next.recipe.runs = 1
+		}
+		c.storeRecipe(context.WithoutCancel(ctx), &next)
+	}
 	if next.queued {
 		c.Builds.enqueue(next)
 	} else if err := c.launch(context.WithoutCancel(ctx), next); err != nil { // other clients may share the build
@@ -252,6 +257,10 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 		return none(err)
 	}
 	return t, b, nil
+}
+
+func (c *Manager) setSize(t *task, size types.Resources) {
+	t.message.Resources, t.message.DefaultResources = wire.ResourcesToWire(size), size == c.cluster.Limits.DefaultResources
 }
 
 // checkWaiting returns ErrNotFound or ErrConflict unless a build can be started.
@@ -281,7 +290,7 @@ func (c *Manager) mergeOrBegin(ctx context.Context, t types.Template, next *task
 	if next.queued, err = c.beginBuild(&t, next); err != nil {
 		return t, types.Build{}, err
 	}
-	t, b, err := c.markStarted(ctx, t.ID, next)
+	t, b, err := c.markStarted(ctx, t.ID, next, types.BuildWaiting)
 	if err != nil {
 		c.Builds.end(next.build)
 		return t, b, err
@@ -294,7 +303,7 @@ func (c *Manager) mergeOrBegin(ctx context.Context, t types.Template, next *task
 func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err error) {
 	b, _ := t.Build(next.build)
 	queued, err = c.Builds.begin(next.build, t.Project, t.ID, next.weight(), isPlain(next.message) && !next.message.GetInstallTools())
-	if err != nil || belongsToCluster(t) || b.State != types.BuildWaiting { // markStarted rejects the last case
+	if err != nil || belongsToCluster(t) || ended(b) { // markStarted rejects the last case
 		return queued, err
 	}
 	project, bytes := t.Project, b.Resources.DiskBytes
@@ -311,7 +320,10 @@ func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err er
 
 // plan returns the task for a build and pins the uploads that it needs.
 func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recipe) (task, error) {
-	var err error
+	err := c.fetchMissing(ctx, r.Steps)
+	if err != nil {
+		return task{}, fmt.Errorf("copy an upload from the previous leader: %w", err)
+	}
 	if r.Steps, err = c.ownFiles(ctx, r.Steps); err != nil {
 		return task{}, err
 	}
@@ -404,12 +416,12 @@ func (r Recipe) message(t types.TemplateID, id string) *agentv1.BuildRequest {
 	return msg
 }
 
-// markStarted records that an announced build is running.
-func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, next *task) (types.Template, types.Build, error) {
+// markStarted records that a build, which must be in the state from, is running.
+func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, next *task, from string) (types.Template, types.Build, error) {
 	msg := next.message
 	t, err := c.changeTemplate(ctx, id, func(t *types.Template) error {
 		return changeBuild(t, msg.GetBuildId(), func(b *types.Build) error {
-			if b.State != types.BuildWaiting {
+			if b.State != from {
 				return errdefs.Conflictf("build %s is %s; request a new build", b.ID, b.State)
 			}
 			b.State, b.Sources, b.Origin, b.OnlyFor = types.BuildBuilding, msg.GetSources(), next.origin, next.onlyFor
@@ -440,15 +452,15 @@ func (c *Manager) launch(ctx context.Context, t task) error {
 		c.Builds.start(t)
 		return nil
 	}
+	began := time.Now()
 	node, err := c.place(ctx, &t)
-	if err != nil {
-		return err
-	}
-	if !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
-		if err := c.send(ctx, node, t.message); err != nil {
-			return err
+	if err == nil && !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
+		if err = c.send(ctx, node, t.message); err == nil {
+			t.message = nil
 		}
-		t.message = nil
+	}
+	if err != nil && len(c.cluster.RestartsBehind(t.needs(), began, err)) == 0 { // otherwise prepare waits for the node
+		return err
 	}
 	c.Builds.start(t)
 	return nil

@@ -103,10 +103,11 @@ func (bd *builder) GetBuild(ctx context.Context, q BuildQuery) (Build, error) {
 		return Build{}, err
 	}
 	record, recordErr := bd.recordedBuild(ctx, q.ID)
-	if recordErr == nil && !record.ended() && errors.Is(err, errdefs.ErrUnavailable) {
-		return Build{}, err
-	}
 	record.Entries, record.Total = entries, len(known.serverLog)
+	if recordErr == nil && !record.ended() && errors.Is(err, errdefs.ErrUnavailable) { // follow fails the build if that lasts
+		retry.Wait(ctx, min(q.Wait, retryAfter))
+		record.Total = max(record.Total, int(q.Offset))
+	}
 	return record, recordErr
 }
 
@@ -214,6 +215,9 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 	w, err := agent.GetBuild(ctx, req)
 	if err != nil {
 		return Build{}, wire.FromNode(node, err)
+	}
+	if w.GetState() == agentv1.BuildState_BUILD_STATE_FAILED && bd.cluster.Nodes.IsRestarting(node) { // its shutdown cancels all builds
+		return Build{}, errdefs.Unavailablef("node %s is restarting", bd.cluster.Nodes.NameOf(node))
 	}
 	id := req.GetBuildId()
 	b := Build{

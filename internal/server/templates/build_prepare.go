@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
 // prepare resolves the base image, sends the uploads to a node, and starts the build there.
@@ -35,7 +36,17 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 	if err != nil {
 		return err
 	}
-	if t.substitute != nil {
+	for {
+		began := time.Now()
+		if err := bd.dispatch(ctx, t); !bd.cluster.AwaitRestartFor(ctx, t.needs(), began, err) {
+			return err
+		}
+	}
+}
+
+// dispatch is one attempt of prepare.
+func (bd *builder) dispatch(ctx context.Context, t task) error {
+	if t.substitute != nil && len(t.message.GetSources()) > 0 {
 		if err := bd.resolveBase(ctx, t); err != nil {
 			return err
 		}
@@ -59,6 +70,11 @@ func (bd *builder) prepare(parent context.Context, t task) (err error) {
 }
 
 func (t *task) project() types.Project { return types.ParseProject(t.message.GetCache()) }
+
+// needs returns roughly what a build needs from a node.
+func (t *task) needs() scheduler.Request {
+	return scheduler.Request{Project: t.project(), Image: t.message.GetBaseImageDigest()}
+}
 
 // sendBase has a node fetch the base image of a build, if it lacks it.
 func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) error {
@@ -109,6 +125,8 @@ func (bd *builder) resolveBase(ctx context.Context, t task) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case err != nil && bd.cluster.Nodes.IsRestarting(node): // the image may well be available
+		return err
 	case err == nil && b.State == types.BuildReady:
 		bd.cluster.Nodes.SetImage(node, b.Result.ImageDigest, true)
 		msg.BaseImageDigest, msg.BaseGuest, msg.BaseConfig = b.Result.ImageDigest, wire.GuestToWire(b.Result.Guest), wire.ConfigToWire(&b.Result)

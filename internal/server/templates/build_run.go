@@ -28,23 +28,22 @@ type builder struct {
 	// MakeRoom reports whether a node has the disk space for pulls, and first evicts images if evict is set. Set it before the first request.
 	// Errors: ErrExhausted if the node is under disk pressure.
 	MakeRoom func(ctx context.Context, node types.NodeID, bytes int64, evict bool) (fits bool, err error)
+	// Recipes stores the recipes of unfinished builds. It may be nil. Set it before the first request too.
+	Recipes cluster.Documents
+	// requeue is Manager.startAgain.
+	requeue func(ctx context.Context, lost *task) error
 }
 
 // runBuilds follows builds to completion, including those that an earlier process started. It also expires builds that were announced but
 // never started.
 func (bd *builder) runBuilds(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	all, err := bd.Select(ctx, With(traitUnfinished))
+	inherited, err := bd.inheritedBuilds(ctx)
 	if err != nil {
-		return fmt.Errorf("find unfinished builds: %w", err)
+		return err
 	}
-	started := time.Now()
-	for _, t := range all {
-		for _, b := range t.Builds {
-			if b.State == types.BuildBuilding && !bd.Builds.get(b.ID).active { // builds of this process arrive through the queue
-				g.Go(func() error { bd.follow(ctx, task{template: t.ID, build: b.ID}, started); return nil })
-			}
-		}
+	for _, next := range inherited {
+		g.Go(func() error { bd.runTask(ctx, next); return nil })
 	}
 	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
@@ -79,61 +78,76 @@ func (bd *builder) sweepAnnounced(ctx context.Context, now time.Time) {
 	}
 }
 
-// runTask sends a build to a node if that is still necessary, and follows it to completion.
+// runTask runs a build to its end, or queues it again if a restart has interrupted it.
 func (bd *builder) runTask(ctx context.Context, t task) {
+	began := time.Now()
+	if t.recipe != nil && t.queued {
+		t.recipe.runs++
+		bd.storeRecipe(ctx, &t)
+	}
+	err := bd.runOnce(ctx, t)
+	if errors.Is(err, errBuildLost) {
+		if _, planned := bd.cluster.Nodes.Restart(bd.Builds.get(t.build).node, began); planned && t.recipe != nil {
+			t.recipe.runs--
+		}
+		if err = bd.requeue(ctx, &t); err == nil {
+			return
+		}
+	}
+	switch {
+	case ctx.Err() != nil: // the next server continues
+	case err != nil:
+		bd.abandonBuild(ctx, t.template, t.build, err)
+	case t.recipe != nil:
+		bd.deleteRecipe(ctx, t.build)
+	}
+}
+
+// runOnce sends a build to a node if that is still necessary, and follows it. It returns the failures that the node does not report.
+func (bd *builder) runOnce(ctx context.Context, t task) error {
 	defer bd.Builds.end(t.build)
 	if t.release != nil {
 		defer t.release()
 	}
 	if t.finish != nil {
 		t.finish(bd.runUnrecorded(ctx, t))
-		return
+		return nil
 	}
 	if t.message != nil {
 		if err := bd.prepare(ctx, t); err != nil {
-			if ctx.Err() != nil {
-				return // the next process finds that no node has the build
-			}
-			bd.abandonBuild(ctx, t.template, t.build, err)
-			return
+			return err
 		}
 	}
-	bd.follow(ctx, t, time.Now())
+	return bd.follow(ctx, t)
 }
 
-// errBuildLost is the error of a build that no node knows.
-var errBuildLost = errors.New("the node or the server was restarted during the build; build the template again")
-
-// follow waits for a build to finish. It fails the build if no node knows it, if its node stays unreachable, or if it times
-// out. heard is the last time at which the node counted as reachable.
-func (bd *builder) follow(ctx context.Context, t task, heard time.Time) {
-	deadline := time.Now().Add(buildDeadline)
+// follow waits for a build to finish. It fails if no node knows the build, if its node stays unreachable, or if it times out.
+func (bd *builder) follow(ctx context.Context, t task) error {
+	heard, deadline := time.Now(), time.Now().Add(buildDeadline)
 	for ctx.Err() == nil {
 		b, err := bd.queryNodes(ctx, &agentv1.GetBuildRequest{BuildId: t.build, Offset: 1 << 30, Wait: durationpb.New(followWait)})
 		if !errors.Is(err, errdefs.ErrUnavailable) {
 			heard = time.Now()
-		} else if time.Since(heard) > silenceDeadline && ctx.Err() == nil {
-			bd.abandonBuild(ctx, t.template, t.build, fmt.Errorf("%w; build the template again", err))
-			return
+		} else if time.Since(heard) > silenceDeadline {
+			return fmt.Errorf("%w; build the template again", err)
 		}
 		if err == nil && b.ended() {
 			if err = bd.finishBuild(ctx, b); err == nil {
-				return
+				return nil
 			}
 		}
 		switch {
 		case errors.Is(err, errdefs.ErrNotFound) && bd.anyReady():
-			bd.abandonBuild(ctx, t.template, t.build, errBuildLost)
-			return
+			return errBuildLost
 		case time.Now().After(deadline):
 			_ = bd.cancelAt(ctx, t.build) // the build fails either way
-			bd.abandonBuild(ctx, t.template, t.build, fmt.Errorf("the build did not finish within %v", buildDeadline))
-			return
+			return fmt.Errorf("the build did not finish within %v", buildDeadline)
 		case err != nil:
 			bd.cluster.Log.LogAttrs(ctx, slog.LevelDebug, "build status unavailable; retrying", slog.String("build_id", t.build), cluster.ErrAttr(err))
 			retry.Wait(ctx, retryAfter)
 		}
 	}
+	return ctx.Err()
 }
 
 // anyReady reports whether any node is ready.
@@ -145,6 +159,7 @@ func (bd *builder) anyReady() bool {
 func (bd *builder) abandonBuild(ctx context.Context, id types.TemplateID, build string, cause error) {
 	bd.Builds.end(build)
 	bd.failBuild(ctx, id, build, cause, types.BuildWaiting, types.BuildBuilding)
+	bd.deleteRecipe(ctx, build)
 }
 
 // failBuild records a build as failed if it is in one of the given states.

@@ -233,18 +233,18 @@ func TestBuildStartedDuringStartup(t *testing.T) {
 	})
 }
 
-// A build whose node has restarted has failed.
-func TestBuildFailsAfterNodeRestart(t *testing.T) {
+// A build's secrets are never stored, so it fails if both its node and the server have lost it.
+func TestBuildWithSecretsFailsAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := servertest.NewCluster(t, nil)
+		c, r := servertest.NewCluster(t, nil), servertest.RecipeFrom("a")
+		r.Secrets = map[string]string{"token": "hunter2"}
+		startBuild(t, c, "tools", r)
+		c.Node.ForgetBuilds()
+		c.Restart(t, nil)
+		c.Join(t, c.Node)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- c.Run(ctx) }()
-		if _, _, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "tools", Recipe: servertest.RecipeFrom("a")}); err != nil {
-			t.Fatal(err)
-		}
-		synctest.Wait()
-		c.Node.ForgetBuilds()
 		servertest.Sleep(time.Minute)
 		if b := newest(t, c, "tools"); b.State != types.BuildFailed || !strings.Contains(b.Error, "restarted") {
 			t.Errorf("%+v", b)

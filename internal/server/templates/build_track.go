@@ -56,6 +56,8 @@ type task struct {
 	origin *types.Origin
 	// onlyFor is the OnlyFor of the base.
 	onlyFor types.Dedication
+	// recipe is nil if the build cannot be started again.
+	recipe *retainedRecipe
 	// finish, if set, receives the result of a build that has no record.
 	finish func(Build, error)
 }
@@ -101,7 +103,7 @@ func (b *Builds) begin(id string, of types.Project, template types.TemplateID, w
 	}
 	t := b.trackedOf(id)
 	t.active, t.started, t.project, t.template, t.queued = true, true, of, template, queued
-	t.pull = pull
+	t.pull, t.node, t.assigned = pull, "", assignment{}
 	return queued > 0, nil
 }
 

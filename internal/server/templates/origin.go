@@ -180,15 +180,22 @@ func (c *Manager) pullOrigin(ctx context.Context, t types.Template, b *types.Bui
 func (bd *builder) runUnrecorded(ctx context.Context, t task) (b Build, err error) {
 	ctx, cancel := context.WithTimeout(ctx, buildDeadline)
 	defer cancel()
-	if err := bd.prepare(ctx, t); err != nil {
-		return b, err
-	}
-	for !b.ended() {
-		if b, err = bd.queryNodes(ctx, &agentv1.GetBuildRequest{BuildId: t.build, Offset: 1 << 30, Wait: durationpb.New(followWait)}); err != nil {
+	for {
+		began := time.Now()
+		if err := bd.prepare(ctx, t); err != nil {
+			return b, err
+		}
+		for err = nil; err == nil && !b.ended(); {
+			b, err = bd.queryNodes(ctx, &agentv1.GetBuildRequest{BuildId: t.build, Offset: 1 << 30, Wait: durationpb.New(followWait)})
+		}
+		if err == nil {
+			return b, nil
+		}
+		if _, restarted := bd.cluster.Nodes.Restart(bd.Builds.get(t.build).node, began); !restarted {
 			return b, errdefs.Unavailablef("%v", err)
 		}
+		t.holdDisk = nil
 	}
-	return b, nil
 }
 
 // MayEvictLast reports whether every build that uses an image could pull it again, and no request is about to use it. Unless a template

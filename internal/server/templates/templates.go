@@ -59,7 +59,7 @@ func New(cl *cluster.Cluster, records TemplateRecords, uploadDir string, uploadS
 		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2*cl.Limits.MaxBuilds, func() int { return len(cl.Nodes.Schedulable()) })},
 	}
 	cl.Nodes.SetAudiences(metered.index.audiences)
-	c.repulls.Detached = true
+	c.repulls.Detached, c.requeue = true, c.startAgain
 	c.configs = &configRepair{c}
 	return c
 }

@@ -23,6 +23,8 @@ type Uploads struct {
 	cl     *cluster.Cluster
 	files  *upload.Store
 	secret []byte // signs upload links; never sent to nodes
+	// Fetch is nil on a single server. Set it before the first request.
+	Fetch FetchUpload
 }
 
 // ErrNoSpace means that an upload does not fit on the server. It wraps ErrExhausted.

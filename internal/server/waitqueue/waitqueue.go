@@ -84,6 +84,16 @@ func (q *Queue) Notify() {
 // Close ends all waits, including later ones.
 func (q *Queue) Close() { q.closing.Do(func() { close(q.closed) }) }
 
+// IsClosed lets other waits end with those in the queue.
+func (q *Queue) IsClosed() bool {
+	select {
+	case <-q.closed:
+		return true
+	default:
+		return false
+	}
+}
+
 // Place is a request's position in the queue.
 type Place struct {
 	queue   *Queue

@@ -1,0 +1,178 @@
+package templates_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/templates"
+)
+
+func startBuild(t *testing.T, c *servertest.Cluster, name string, r templates.Recipe) types.Build {
+	t.Helper()
+	_, b, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: name, Recipe: r})
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	return b
+}
+
+func storedRecipes(t *testing.T, c *servertest.Cluster) map[string][]byte {
+	t.Helper()
+	all, err := c.Records.Documents("build-recipes").List(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// TestBuildOutlastsARestartOfItsNode polls as the SDKs do, which give up at the first error.
+func TestBuildOutlastsARestartOfItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r := servertest.NewRunningCluster(t), servertest.RecipeFrom("a")
+		r.RegistryUsername, r.RegistryPassword = "ann", "hunter2"
+		b := startBuild(t, c, "tools", r)
+		poll := func(d time.Duration, want string) {
+			t.Helper()
+			for end := time.Now().Add(d); time.Now().Before(end); servertest.Sleep(time.Second) {
+				if got, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID}); err != nil || got.State != want {
+					t.Fatalf("%+v, %v; want %s", got, err, want)
+				}
+			}
+		}
+		c.Node.Stopping = true
+		if err := c.Report(t, c.Node, false); err != nil {
+			t.Fatal(err)
+		}
+		c.Node.FinishBuild(b.ID, "", "the node is shutting down")
+		poll(2*time.Second, types.BuildBuilding)
+		c.Agents.Set(c.Node.ID, nil)
+		poll(20*time.Second, types.BuildBuilding)
+		c.Node.Stopping = false
+		c.Node.ForgetBuilds()
+		c.Join(t, c.Node)
+		poll(3*time.Second, types.BuildBuilding)
+		if len(storedRecipes(t, c)) > 0 {
+			t.Error("a recipe with a password is stored")
+		}
+		c.Node.FinishBuild(b.ID, "sha256:70015", "")
+		poll(time.Second, types.BuildReady)
+	})
+}
+
+func TestBuildWaitsForTheOnlyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewRunningCluster(t)
+		c.Node.Stopping = true
+		if err := c.Report(t, c.Node, false); err != nil {
+			t.Fatal(err)
+		}
+		c.Agents.Set(c.Node.ID, nil)
+		c.Nodes.NodeUnreachable(c.Node.ID)
+		b := startBuild(t, c, "tools", servertest.RecipeFrom("a"))
+		servertest.Sleep(20 * time.Second)
+		c.Node.Stopping = false
+		c.Join(t, c.Node)
+		servertest.Advance(t, c, 2*time.Second, c.Node)
+		c.Node.FinishBuild(b.ID, "sha256:70015", "")
+		if servertest.Advance(t, c, 11*time.Second, c.Node); newest(t, c, "tools").State != types.BuildReady {
+			t.Errorf("%+v", newest(t, c, "tools"))
+		}
+	})
+}
+
+func TestQueuedBuildsOutlastTheirServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		oneSlot := func(cfg *server.Config) { cfg.Limits.MaxBuilds = 1 }
+		c := servertest.NewCluster(t, oneSlot)
+		stop := servertest.RunServer(t, c.Server)
+		before := len(c.Node.Requests())
+		for i := range 5 {
+			startBuild(t, c, fmt.Sprint("task-", i), servertest.RecipeFrom(fmt.Sprint("dir:/", i)))
+		}
+		stop()
+		c.Restart(t, oneSlot)
+		c.Join(t, c.Node)
+		defer servertest.RunServer(t, c.Server)()
+		for finished := before; finished < before+5; finished++ {
+			servertest.Sleep(2 * time.Second)
+			sent := c.Node.Requests()
+			if running := len(sent) - finished; running < 1 || running > 2 {
+				t.Fatalf("%d builds run after %d have finished", running, finished-before)
+			}
+			c.Node.FinishBuild(sent[finished].GetBuildId(), fmt.Sprint("sha256:7", finished), "")
+		}
+		servertest.Sleep(2 * time.Second)
+		for i := range 5 {
+			if b := newest(t, c, fmt.Sprint("task-", i)); b.State != types.BuildReady {
+				t.Errorf("%+v", b)
+			}
+		}
+		if left := storedRecipes(t, c); len(left) > 0 {
+			t.Errorf("%d recipes remain", len(left))
+		}
+	})
+}
+
+// TestBuildThatKeepsCrashingItsNodeFails also restarts the server, which must not reset the count.
+func TestBuildThatKeepsCrashingItsNodeFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, nil)
+		stop, before := servertest.RunServer(t, c.Server), len(c.Node.Requests())
+		startBuild(t, c, "tools", servertest.RecipeFrom("a"))
+		for range 5 {
+			stop()
+			c.Node.ForgetBuilds()
+			c.Restart(t, nil)
+			c.Join(t, c.Node)
+			stop = servertest.RunServer(t, c.Server)
+			servertest.Sleep(5 * time.Second)
+		}
+		defer stop()
+		if b, runs := newest(t, c, "tools"), len(c.Node.Requests())-before; b.State != types.BuildFailed || !strings.Contains(b.Error, "restarted") || runs != 3 {
+			t.Errorf("after %d runs: %+v", runs, b)
+		}
+	})
+}
+
+func TestNewLeaderFetchesUploads(t *testing.T) {
+	oldDir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(oldDir, "abc"), []byte("archive"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	fetch := func(ctx context.Context, name string) (io.ReadCloser, error) {
+		w := httptest.NewRecorder()
+		if templates.UploadHandler(oldDir).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/uploads/"+name, nil)); w.Code != http.StatusOK {
+			return nil, errdefs.ErrNotFound
+		}
+		return io.NopCloser(w.Body), nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.FetchUpload = fetch })
+		servertest.Run(t, c)
+		spec := templates.BuildSpec{Name: "tools", Recipe: servertest.RecipeFrom("a")}
+		spec.Steps = []recipe.Step{servertest.CopyStep("abc")}
+		startBuild(t, c, spec.Name, spec.Recipe)
+		if data, complete := c.Node.File("abc"); data != "archive" || !complete {
+			t.Errorf("the node has %q", data)
+		}
+		if _, _, err := c.Templates.BuildTemplate(types.InProject(t.Context(), "other"), spec); !errors.Is(err, errdefs.ErrInvalid) {
+			t.Errorf("build of another project: %v", err)
+		}
+	})
+}
