@@ -2,26 +2,14 @@ package volume
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 )
-
-// flushTree syncs everything under a directory. One syncfs is faster than an fsync for each of many files.
-func flushTree(root *os.Root) error {
-	d, err := root.Open(".")
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(unix.Syncfs(int(d.Fd())), d.Close()); err != nil {
-		return fmt.Errorf("flush the files: %w", err)
-	}
-	return nil
-}
 
 // flushDir syncs a directory's entries.
 func flushDir(root *os.Root, name string) error {
@@ -38,7 +26,7 @@ func finish(files string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(flushTree(root), root.Close()); err != nil {
+	if err := errors.Join(filetree.Flush(root), root.Close()); err != nil {
 		return err
 	}
 	dir := filepath.Dir(files)

@@ -15,8 +15,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
-	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
 const (
@@ -80,7 +80,7 @@ func (k *Manager) copyIdle(ctx context.Context, id types.VolumeID, to string, ne
 	if err != nil {
 		return err
 	}
-	return Source{Dir: target}.inRoot(func(root *os.Root) error { return backup.Walk(ctx, root, checkArchivable) })
+	return Source{Dir: target}.inRoot(func(root *os.Root) error { return filetree.Walk(ctx, root, checkArchivable) })
 }
 
 // checkArchivable rejects a file that would fail the whole archive.
@@ -95,7 +95,7 @@ func checkArchivable(_ context.Context, dir *os.Root, info fs.FileInfo, name str
 	if err != nil {
 		return err
 	}
-	attrs, err := backup.Attrs(f)
+	attrs, err := filetree.Attrs(f)
 	size := 0
 	for attr, value := range attrs {
 		size += 3*len(attr) + len(value) + 32 // escaped, in a PAX record
@@ -130,7 +130,7 @@ func (k *Manager) copyVolume(ctx context.Context, from, to string, needsOrigin b
 	}
 	part, sized := filesDir, exists(filepath.Join(from, diskFile))
 	if sized {
-		part, err = diskFile, errors.Join(flushTree(files), os.Mkdir(filepath.Join(to, filesDir), openMode))
+		part, err = diskFile, errors.Join(filetree.Flush(files), os.Mkdir(filepath.Join(to, filesDir), openMode))
 	}
 	for _, name := range []string{part, retainedDir} {
 		if err == nil && exists(filepath.Join(from, name)) {
@@ -158,7 +158,7 @@ func lastChange(ctx context.Context, root *os.Root) (last time.Time, err error) 
 	}
 	top, err := root.Stat(".")
 	if err == nil {
-		err = errors.Join(note(ctx, root, top, ""), backup.Walk(ctx, root, note))
+		err = errors.Join(note(ctx, root, top, ""), filetree.Walk(ctx, root, note))
 	}
 	return last, err
 }
@@ -170,7 +170,7 @@ func markOrigin(ctx context.Context, source *os.Root, copied string, changed tim
 		return err
 	}
 	defer func() { _ = to.Close() }() // only used for lookups
-	err = backup.Walk(ctx, source, func(_ context.Context, dir *os.Root, info fs.FileInfo, name string) error {
+	err = filetree.Walk(ctx, source, func(_ context.Context, dir *os.Root, info fs.FileInfo, name string) error {
 		if !info.Mode().IsRegular() {
 			return nil
 		}

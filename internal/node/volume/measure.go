@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/node/volume/backup"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -34,7 +34,7 @@ func (k *Manager) measure(ctx context.Context, id types.VolumeID) (used int64, e
 	}
 	defer func() { _ = root.Close() }() // read-only
 	linked := make(map[uint64]bool)
-	err = backup.Walk(ctx, root, func(_ context.Context, _ *os.Root, info fs.FileInfo, _ string) error {
+	err = filetree.Walk(ctx, root, func(_ context.Context, _ *os.Root, info fs.FileInfo, _ string) error {
 		if st, ok := info.Sys().(*syscall.Stat_t); ok && !linked[st.Ino] {
 			used += st.Blocks * blockBytes
 			if st.Nlink > 1 && !info.IsDir() {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 )
 
 // typeRetained marks the entries of an exact copy that belong in the directory of retained files. Releases before 0.5 skip them.
@@ -21,10 +22,13 @@ func (s *treeSender) addRetained(dir string) error {
 		entries, err := os.ReadDir(dir)
 		for _, e := range entries {
 			if info, gone := e.Info(); err == nil && gone == nil && !strings.HasPrefix(e.Name(), ".") {
-				err = ignoreGone(s.file(root, e.Name(), &tar.Header{
-					Typeflag: typeRetained, Name: e.Name(), Mode: int64(info.Mode().Perm()), Uid: int(statOf(info).Uid), Gid: int(statOf(info).Gid),
-					Format: tar.FormatPAX, PAXRecords: map[string]string{},
-				}))
+				var f *os.File
+				var h *tar.Header
+				if h, f, err = filetree.Links(nil).Header(root, info, e.Name()); f != nil {
+					h.Typeflag = typeRetained
+					err = s.file(f, h)
+				}
+				err = ignoreGone(err)
 			}
 		}
 		return err
@@ -38,6 +42,7 @@ func (t *treeReceiver) takeRetained(h *tar.Header, from io.Reader) error {
 	}
 	dir := t.retainer.source.Retained
 	return cmp.Or(os.MkdirAll(dir, 0o700), durable.Replace(filepath.Join(dir, filepath.Base(h.Name)), 0o600, func(f *os.File) error {
-		return errors.Join(t.contents(f, h, from), t.give(f, h))
+		m := t.metadata(h)
+		return errors.Join(t.contents(f, h, from), m.Apply(f))
 	}))
 }

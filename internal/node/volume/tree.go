@@ -10,16 +10,13 @@ import (
 	"net/http"
 	"os"
 	"path"
-	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
-	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
 // xattr is the prefix of extended attributes in tar headers.
@@ -47,12 +44,13 @@ func (q *request) sendTree() error {
 	}
 	defer func() { _ = top.Close() }() // read-only
 	q.w.Header().Set("Content-Type", "application/x-tar")
-	s := &treeSender{to: tar.NewWriter(q.w), exact: q.query.Get(exactParam) == "true", links: make(map[uint64]string)}
+	s := &treeSender{to: tar.NewWriter(q.w), raw: q.w, exact: q.query.Get(exactParam) == "true"}
 	if s.exact {
+		s.links = filetree.Links{}
 		err = s.add(q.r.Context(), top, info, ".")
 	}
 	if err == nil {
-		err = backup.Walk(q.r.Context(), top, s.add)
+		err = filetree.Walk(q.r.Context(), top, s.add)
 	}
 	if err == nil && s.exact {
 		err = s.addRetained(q.retainer.source.Retained)
@@ -67,118 +65,75 @@ func (q *request) sendTree() error {
 }
 
 type treeSender struct {
-	to    *tar.Writer
+	to *tar.Writer
+	// raw is the destination of to.
+	raw   io.Writer
 	exact bool
-	links map[uint64]string
+	links filetree.Links
 }
 
 // add sends one file, which is in dir under the base name of its path.
 func (s *treeSender) add(_ context.Context, dir *os.Root, info fs.FileInfo, at string) error {
-	name := filepath.Base(at)
-	st, ok := info.Sys().(*syscall.Stat_t)
-	if !ok {
-		return errdefs.Unsupportedf("this system does not provide file metadata")
-	}
-	h := &tar.Header{Name: at, Mode: int64(st.Mode & 0o7777), ModTime: info.ModTime(), Format: tar.FormatPAX}
-	if s.exact {
-		h.Uid, h.Gid, h.ChangeTime, h.PAXRecords = int(st.Uid), int(st.Gid), time.Unix(st.Ctim.Unix()), map[string]string{}
-	}
-	switch info.Mode().Type() { //nolint:exhaustive // other types are skipped
-	case fs.ModeDir:
-		h.Typeflag, h.Name = tar.TypeDir, at+"/"
-		return s.head(dir, name, h)
-	case fs.ModeSymlink:
-		target, err := dir.Readlink(name)
-		if err != nil {
-			return err
-		}
-		h.Typeflag, h.Linkname = tar.TypeSymlink, target
-		return s.to.WriteHeader(h)
-	case 0:
-	default:
-		if s.exact {
-			return nil
-		}
-		h.Typeflag = tar.TypeFifo // so that the client sees that a file was skipped
-		return s.to.WriteHeader(h)
-	}
-	if first, met := s.links[st.Ino]; s.exact && met && st.Nlink > 1 {
-		h.Typeflag, h.Linkname = tar.TypeLink, first
-		return s.to.WriteHeader(h)
-	}
-	if st.Nlink > 1 {
-		s.links[st.Ino] = at
-	}
-	h.Typeflag = tar.TypeReg
-	return s.file(dir, name, h)
-}
-
-// head sends the header of a directory, with its attributes.
-func (s *treeSender) head(dir *os.Root, name string, h *tar.Header) error {
-	if s.exact {
-		f, err := dir.Open(name)
-		if err != nil {
-			return err
-		}
-		err = attrsTo(f, h)
-		if err := errors.Join(err, f.Close()); err != nil {
-			return err
-		}
-	}
-	return s.to.WriteHeader(h)
-}
-
-func attrsTo(f *os.File, h *tar.Header) error {
-	all, err := backup.Attrs(f)
-	for name, value := range all {
-		h.PAXRecords[xattr+name] = string(value)
-	}
-	return err
-}
-
-func (s *treeSender) file(dir *os.Root, name string, h *tar.Header) error {
-	// Without O_NONBLOCK, a FIFO that has replaced the file would block.
-	f, err := dir.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0)
-	if err != nil {
+	h, f, err := s.links.Header(dir, info, at)
+	if err != nil || s.exact && h.Typeflag == tar.TypeFifo { // a user's client sees that a file was skipped
 		return err
 	}
+	if s.exact {
+		h.ChangeTime = time.Unix(statOf(info).Ctim.Unix())
+	} else {
+		h.Uid, h.Gid = 0, 0
+	}
+	if info.IsDir() {
+		h.Name += "/"
+	}
+	if f == nil {
+		return s.to.WriteHeader(h)
+	}
+	return s.file(f, h)
+}
+
+// file sends an open file or directory, and closes it.
+func (s *treeSender) file(f *os.File, h *tar.Header) error {
 	defer func() { _ = f.Close() }() // read-only
-	info, err := f.Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return errors.Join(err, fs.ErrNotExist)
-	}
-	h.Size = info.Size()
 	if s.exact {
-		h.PAXRecords[originRecord] = origin.Of(f)
-		if err := attrsTo(f, h); err != nil {
+		attrs, err := filetree.Attrs(f)
+		if err != nil {
 			return err
 		}
+		for name, value := range attrs {
+			h.PAXRecords[xattr+name] = string(value)
+		}
+		if h.Typeflag != tar.TypeDir {
+			h.PAXRecords[originRecord] = origin.Of(f)
+		}
 	}
-	if err := s.to.WriteHeader(h); err != nil {
-		return err
-	}
-	n, err := io.Copy(s.to, io.LimitReader(f, h.Size))
-	if err == nil && n < h.Size { // truncated concurrently
-		_, err = io.CopyN(s.to, zeros{}, h.Size-n)
-	}
+	err := s.content(f, h)
 	if errors.Is(err, fs.ErrNotExist) { // the caller would mistake this for a deleted file
 		err = fmt.Errorf("send %s: %v", h.Name, err) //nolint:errorlint // hides ErrNotExist on purpose
 	}
 	return err
 }
 
-type zeros struct{}
-
-func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (s *treeSender) content(f *os.File, h *tar.Header) error {
+	if s.exact && h.Size > minHole {
+		data, total, err := dataExtents(f, h.Size)
+		if err == nil && h.Size-total >= minHole {
+			return s.sendSparse(f, *h, data, total)
+		}
+	}
+	if err := s.to.WriteHeader(h); err != nil {
+		return err
+	}
+	_, err := io.Copy(s.to, padded(io.NewSectionReader(f, 0, h.Size), h.Size))
+	return err
+}
 
 // treeReceiver extracts a tar stream.
 type treeReceiver struct {
-	root *os.Root
+	filetree.Extractor
 	// newOwner is the owner of new files, or nil to use the owners in the stream.
 	newOwner *owner
-	// dirs get their metadata last, because new files would change their times and inherit their ACLs.
-	dirs []*tar.Header
-	buf  []byte
+	buf      []byte
 	// changed is the newest ctime of the sender's files. It is zero if the sender is older than 0.4.
 	changed time.Time
 	// base is where root is in the volume.
@@ -205,7 +160,7 @@ func (q *request) receiveTree() error {
 		return err
 	}
 	defer func() { _ = top.Close() }() // only used for lookups
-	t := &treeReceiver{root: top, buf: make([]byte, 128<<10), base: q.name, partials: q.partials, retainer: q.retainer, foreign: q.foreign}
+	t := &treeReceiver{Extractor: filetree.Extractor{Root: top}, buf: make([]byte, 128<<10), base: q.name, partials: q.partials, retainer: q.retainer, foreign: q.foreign}
 	if info, err := top.Stat("."); err != nil {
 		return err
 	} else if !exact {
@@ -236,15 +191,13 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 			return fmt.Errorf("%.200q: %w", h.Name, err)
 		}
 	}
-	for _, d := range slices.Backward(t.dirs) {
-		if err := errors.Join(t.giveDir(d), t.root.Chtimes(d.Name, d.ModTime, d.ModTime)); err != nil {
-			return err
-		}
+	if err := t.Finish(); err != nil {
+		return err
 	}
 	if t.newOwner == nil && !t.changed.IsZero() {
-		origin.MarkCopy(t.root.Name(), t.changed)
+		origin.MarkCopy(t.Root.Name(), t.changed)
 	}
-	return flushTree(t.root)
+	return filetree.Flush(t.Root)
 }
 
 // makeOne creates a directory unless it exists.
@@ -274,9 +227,9 @@ func (t *treeReceiver) take(h *tar.Header, from io.Reader) error {
 	case tar.TypeDir:
 		return t.dir(h)
 	case tar.TypeSymlink:
-		return errors.Join(t.removeExisting(h.Name), t.root.Symlink(h.Linkname, h.Name), t.own(h))
+		return errors.Join(t.removeExisting(h.Name), t.Symlink(h.Linkname, h.Name, t.metadata(h)))
 	case tar.TypeLink:
-		return errors.Join(t.removeExisting(h.Name), t.root.Link(strings.TrimPrefix(path.Clean("/"+h.Linkname), "/"), h.Name))
+		return errors.Join(t.removeExisting(h.Name), t.Root.Link(strings.TrimPrefix(path.Clean("/"+h.Linkname), "/"), h.Name))
 	case tar.TypeReg:
 		return t.file(h, from)
 	case typeRetained:
@@ -291,93 +244,62 @@ func (t *treeReceiver) restrict(h *tar.Header) (err error) {
 		return errdefs.Invalidf("hard links cannot be uploaded to a host directory")
 	}
 	h.Mode &^= setID | foreignUmask
-	*t.newOwner, err = (&request{root: t.root, name: h.Name}).attributes(0)
+	*t.newOwner, err = (&request{root: t.Root, name: h.Name}).attributes(0)
 	return err
 }
 
 func (t *treeReceiver) dir(h *tar.Header) error {
-	err := fs.ErrExist
-	if h.Name != "." {
-		err = t.root.Mkdir(h.Name, 0o700)
+	if t.newOwner != nil { // an existing directory stays as it is
+		if _, err := t.Root.Lstat(h.Name); err == nil {
+			return nil
+		}
 	}
-	if errors.Is(err, fs.ErrExist) && t.newOwner != nil {
-		return nil // it stays as it is
-	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := t.Dir(h.Name, t.metadata(h)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	if t.newOwner == nil {
-		t.dirs = append(t.dirs, h)
 		return nil
 	}
-	return t.giveDir(h)
-}
-
-func (t *treeReceiver) giveDir(h *tar.Header) error {
-	f, err := t.root.Open(h.Name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(t.give(f, h), f.Close())
+	return t.Finish() // its files inherit from it, and the stream may be interrupted
 }
 
 // removeExisting removes a file or link that is about to be replaced.
 func (t *treeReceiver) removeExisting(name string) error {
-	t.retainer.beforeRemoval(t.root, name)
-	err := t.root.Remove(name)
+	t.retainer.beforeRemoval(t.Root, name)
+	err := t.Root.Remove(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
-func (t *treeReceiver) own(h *tar.Header) error {
+// metadata returns what an entry gets. A user's upload can set only the mode.
+func (t *treeReceiver) metadata(h *tar.Header) filetree.Metadata {
+	m := filetree.MetadataOf(h, func(record string) (string, bool) { return strings.CutPrefix(record, xattr) })
 	if t.newOwner != nil {
-		h.Uid, h.Gid = t.newOwner.uid, t.newOwner.gid
+		return filetree.Metadata{UID: t.newOwner.uid, GID: t.newOwner.gid, Mode: m.Mode}
 	}
-	return t.root.Lchown(h.Name, h.Uid, h.Gid)
-}
-
-func (t *treeReceiver) give(f *os.File, h *tar.Header) error {
-	if t.newOwner != nil {
-		h.Uid, h.Gid = t.newOwner.uid, t.newOwner.gid
-	}
-	e := backup.Metadata{UID: h.Uid, GID: h.Gid, Mode: uint32(h.Mode & 0o7777)}
-	for key, value := range h.PAXRecords {
-		if name, ok := strings.CutPrefix(key, xattr); ok && t.newOwner == nil {
-			if e.Attrs == nil {
-				e.Attrs = make(map[string][]byte)
-			}
-			e.Attrs[name] = []byte(value)
-		}
-	}
-	return e.Apply(f)
+	return m
 }
 
 // file writes a temporary file and renames it into place, so that readers see either the old or the new file.
 func (t *treeReceiver) file(h *tar.Header, from io.Reader) error {
 	part := path.Join(path.Dir(h.Name), t.partials.in(path.Join(t.base, path.Dir(h.Name))))
-	f, err := t.root.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := t.Create(part, 0) // the declared size is not admitted yet
 	if err != nil {
 		return err
 	}
-	err = t.contents(f, h, from)
+	m := t.metadata(h)
+	if err = errors.Join(t.contents(f, h, from), m.Apply(f)); t.newOwner == nil {
+		origin.Set(f, h.PAXRecords[originRecord]) // replaces the attribute from the sender
+	}
+	err = errors.Join(err, f.Close(), t.SetTime(part, m))
 	if err == nil {
-		err = t.give(f, h)
-	}
-	if t.newOwner == nil {
-		origin.Set(f, h.PAXRecords[originRecord])
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil && t.newOwner == nil {
-		err = t.root.Chtimes(part, h.ModTime, h.ModTime)
-	}
-	if err == nil {
-		t.retainer.beforeRemoval(t.root, h.Name)
-		err = t.root.Rename(part, h.Name)
+		t.retainer.beforeRemoval(t.Root, h.Name)
+		err = t.Root.Rename(part, h.Name)
 	}
 	if err != nil {
-		return errors.Join(err, t.root.Remove(part))
+		return errors.Join(err, t.Root.Remove(part))
 	}
 	return nil
 }

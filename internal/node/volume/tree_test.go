@@ -77,6 +77,48 @@ func TestTreeRetainsSmallHoles(t *testing.T) {
 	}
 }
 
+func TestTreeSendsNoHoles(t *testing.T) {
+	k := newTestManager(t)
+	from, files := k.createTestVolume(t)
+	to, there := k.createTestVolume(t)
+	for name, offsets := range map[string][]int64{"empty": nil, "head": {0}, "GNU.sparse.map": {1 << 20, 1<<20 + 8<<10, 8<<20 + 1, 16<<20 - 3}} {
+		f, err := os.Create(filepath.Join(files, name))
+		for _, at := range offsets {
+			err = errors.Join(err, second(f.WriteAt([]byte("xyz"), at)))
+		}
+		if err := errors.Join(err, f.Truncate(16<<20), f.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	sent := k.serveFileRequest(t, "GET", string(from)+"/tree?exact=true", &bytes.Buffer{}).Body
+	if sent.Len() > 1<<20 {
+		t.Errorf("sent %d bytes", sent.Len())
+	}
+	k.serveFileRequest(t, "PUT", string(to)+"/tree?exact=true", sent)
+	if diff := cmp.Diff(describeTree(t, files), describeTree(t, there)); diff != "" {
+		t.Errorf("(-sent +received):\n%s", diff)
+	}
+}
+
+func TestSparseMapHasALimit(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "holes"))
+	const step, count = 2 * minHole, maxExtents + 2
+	for i := range int64(count) {
+		err = errors.Join(err, second(f.WriteAt([]byte{1}, i*step)))
+	}
+	data, total, extentsErr := dataExtents(f, (count-1)*step+1)
+	if err := errors.Join(err, extentsErr); err != nil || len(data) != maxExtents || data[maxExtents-1].length != 2*step+1 {
+		t.Fatalf("%d extents: %v", len(data), err)
+	}
+	var sent bytes.Buffer
+	s := &treeSender{to: tar.NewWriter(&sent), raw: &sent}
+	err = s.sendSparse(f, tar.Header{Name: "holes", Size: (count-1)*step + 1, Format: tar.FormatPAX, PAXRecords: map[string]string{}}, data, total)
+	h, readErr := tar.NewReader(&sent).Next()
+	if err := errors.Join(err, readErr, f.Close()); err != nil || h.Size != (count-1)*step+1 {
+		t.Errorf("%+v, %v", h, err)
+	}
+}
+
 func TestMovedFileInheritsNoACL(t *testing.T) {
 	// The version, and entries for the owner, user 1000, the group, the mask and others.
 	const acl = "\x02\x00\x00\x00" + "\x01\x00\x07\x00\xff\xff\xff\xff" + "\x02\x00\x07\x00\xe8\x03\x00\x00" +

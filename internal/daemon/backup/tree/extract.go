@@ -7,33 +7,28 @@ import (
 	"io"
 	"net/url"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
-	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
 // Extractor recreates a tree from the entries of Write. It writes only below its directory.
 type Extractor struct {
-	root   *os.Root
+	tree   filetree.Extractor
 	prefix string
 	// file is the last regular file, which pieces may follow. head is its entry.
 	file *os.File
 	head *tar.Header
 	size int64
-	// dirs get their metadata last, because new files would change their times and inherit their ACLs.
-	dirs []*tar.Header
 }
 
 // NewExtractor returns an Extractor for an empty directory, and the prefix that was passed to Write. The caller closes it.
 func NewExtractor(dir, prefix string) (*Extractor, error) {
 	root, err := os.OpenRoot(dir)
-	return &Extractor{root: root, prefix: prefix}, err
+	return &Extractor{tree: filetree.Extractor{Root: root}, prefix: prefix}, err
 }
 
 // Add extracts the next entry. Errors: ErrInvalid.
@@ -55,25 +50,21 @@ func (x *Extractor) add(h *tar.Header, content io.Reader) (err error) {
 	}
 	switch name := x.nameOf(h.Name); h.Typeflag {
 	case tar.TypeDir:
-		x.dirs = append(x.dirs, h)
-		return x.root.Mkdir(name, 0o700)
+		return x.tree.Dir(name, metadataOf(h))
 	case tar.TypeSymlink:
-		return errors.Join(x.root.Symlink(h.Linkname, name), x.root.Lchown(name, h.Uid, h.Gid))
+		return x.tree.Symlink(h.Linkname, name, metadataOf(h))
 	case tar.TypeLink:
-		return x.root.Link(x.nameOf(h.Linkname), name)
+		return x.tree.Root.Link(x.nameOf(h.Linkname), name)
 	case tar.TypeReg:
 		if x.size = h.Size; h.PAXRecords[sizeRecord] != "" {
 			if x.size, err = number(h, sizeRecord); err != nil {
 				return err
 			}
 		}
-		if x.file, err = x.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+		if x.file, err = x.tree.Create(name, x.size); err != nil {
 			return err
 		}
 		x.head = h
-		if err := x.file.Truncate(x.size); err != nil {
-			return err
-		}
 		return x.write(0, content)
 	}
 	return errdefs.Invalidf("unexpected type %q", h.Typeflag)
@@ -105,7 +96,7 @@ func (x *Extractor) addPiece(h *tar.Header, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	from, err := x.root.Open(x.nameOf(source))
+	from, err := x.tree.Root.Open(x.nameOf(source))
 	if err != nil {
 		return err
 	}
@@ -133,40 +124,23 @@ func (x *Extractor) closeFile() error {
 		return nil
 	}
 	x.file = nil
-	return x.setMetadata(f, x.head)
+	return x.tree.CloseWith(f, x.nameOf(x.head.Name), metadataOf(x.head))
 }
 
-// setMetadata also closes the file.
-func (x *Extractor) setMetadata(f *os.File, h *tar.Header) error {
-	m := backup.Metadata{UID: h.Uid, GID: h.Gid, Mode: uint32(h.Mode & 0o7777), Attrs: map[string][]byte{}}
-	for record, value := range h.PAXRecords {
+func metadataOf(h *tar.Header) filetree.Metadata {
+	return filetree.MetadataOf(h, func(record string) (string, bool) {
 		escaped, isAttr := strings.CutPrefix(record, attrPrefix)
-		if name, err := url.QueryUnescape(escaped); isAttr && err == nil {
-			m.Attrs[name] = []byte(value)
-		}
-	}
-	return errors.Join(m.Apply(f), f.Close(), x.root.Chtimes(x.nameOf(h.Name), h.ModTime, h.ModTime))
+		name, err := url.QueryUnescape(escaped)
+		return name, isAttr && err == nil
+	})
 }
 
 // Finish completes the tree after the last entry, and flushes it.
 func (x *Extractor) Finish() error {
-	if err := x.closeFile(); err != nil {
+	if err := errors.Join(x.closeFile(), x.tree.Finish()); err != nil {
 		return err
 	}
-	for _, h := range slices.Backward(x.dirs) {
-		dir, err := x.root.Open(x.nameOf(h.Name))
-		if err == nil {
-			err = x.setMetadata(dir, h)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	top, err := x.root.Open(".")
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(top.Fd())), top.Close())
+	return filetree.Flush(x.tree.Root)
 }
 
 // Close releases the Extractor's descriptors.
@@ -174,5 +148,5 @@ func (x *Extractor) Close() {
 	if x.file != nil {
 		_ = x.file.Close() // the tree is incomplete
 	}
-	_ = x.root.Close() // only used for lookups
+	_ = x.tree.Root.Close() // only used for lookups
 }

@@ -12,12 +12,10 @@ import (
 	"io/fs"
 	"net/url"
 	"os"
-	"path"
 	"strconv"
-	"syscall"
 
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
-	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 )
 
 // The PAX records.
@@ -38,7 +36,7 @@ const maxPiece = 256 << 20
 type writer struct {
 	to     *tar.Writer
 	prefix string
-	links  map[uint64]string
+	links  filetree.Links
 	blocks blockIndex
 }
 
@@ -48,36 +46,23 @@ func Write(ctx context.Context, to *tar.Writer, dir, prefix string) error {
 	if err != nil {
 		return err
 	}
-	w := &writer{to: to, prefix: prefix, links: map[uint64]string{}, blocks: blockIndex{}}
-	return errors.Join(backup.Walk(ctx, root, w.add), root.Close())
+	w := &writer{to: to, prefix: prefix, links: filetree.Links{}, blocks: blockIndex{}}
+	return errors.Join(filetree.Walk(ctx, root, w.add), root.Close())
 }
 
-func (w *writer) add(ctx context.Context, dir *os.Root, info fs.FileInfo, name string) (err error) {
-	st, ok := info.Sys().(*syscall.Stat_t)
-	if !ok || info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
-		return nil
-	}
-	h := &tar.Header{
-		Name: w.prefix + name, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), ModTime: info.ModTime(),
-		Format: tar.FormatPAX, PAXRecords: map[string]string{},
-	}
-	if first, met := w.links[st.Ino]; met {
-		h.Typeflag, h.Linkname = tar.TypeLink, w.prefix+first
-		return w.to.WriteHeader(h)
-	}
-	if info.Mode().Type() == fs.ModeSymlink {
-		h.Typeflag = tar.TypeSymlink
-		if h.Linkname, err = dir.Readlink(path.Base(name)); err != nil {
-			return err
-		}
-		return w.to.WriteHeader(h)
-	}
-	f, err := dir.Open(path.Base(name))
-	if err != nil {
+func (w *writer) add(ctx context.Context, dir *os.Root, info fs.FileInfo, name string) error {
+	h, f, err := w.links.Header(dir, info, name)
+	if err != nil || h.Typeflag == tar.TypeFifo {
 		return err
 	}
+	if h.Name = w.prefix + name; h.Typeflag == tar.TypeLink {
+		h.Linkname = w.prefix + h.Linkname
+	}
+	if f == nil {
+		return w.to.WriteHeader(h)
+	}
 	defer func() { _ = f.Close() }() // read-only
-	attrs, err := backup.Attrs(f)
+	attrs, err := filetree.Attrs(f)
 	if err != nil {
 		return err
 	}
@@ -85,13 +70,9 @@ func (w *writer) add(ctx context.Context, dir *os.Root, info fs.FileInfo, name s
 		h.PAXRecords[attrPrefix+url.QueryEscape(attr)] = string(value)
 	}
 	if info.IsDir() {
-		h.Typeflag = tar.TypeDir
 		return w.to.WriteHeader(h)
 	}
-	if st.Nlink > 1 {
-		w.links[st.Ino] = name
-	}
-	return w.addFile(ctx, f, h, info.Size())
+	return w.addFile(ctx, f, h, h.Size)
 }
 
 func (w *writer) addFile(ctx context.Context, f *os.File, h *tar.Header, size int64) error {
@@ -107,7 +88,7 @@ func (w *writer) addFile(ctx context.Context, f *os.File, h *tar.Header, size in
 	if len(pieces) == 1 && pieces[0].length == size && pieces[0].source == "" {
 		return w.addData(h, f, pieces[0])
 	}
-	h.PAXRecords[sizeRecord] = strconv.FormatInt(size, 10)
+	h.Size, h.PAXRecords[sizeRecord] = 0, strconv.FormatInt(size, 10)
 	err = w.to.WriteHeader(h)
 	for _, p := range pieces {
 		if err != nil || ctx.Err() != nil {

@@ -8,11 +8,11 @@ import (
 	"io"
 	"math"
 	"os"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
@@ -31,7 +31,7 @@ func (s *saver) file(ctx context.Context, root *os.Root, name string, e, old *en
 		return err
 	}
 	defer func() { _ = f.Close() }() // read-only
-	if e.Attrs, err = Attrs(f); err != nil {
+	if e.Attrs, err = filetree.Attrs(f); err != nil {
 		return err
 	}
 	for range maxReadAttempts {
@@ -167,36 +167,5 @@ func attrsOf(root *os.Root, name string, flags int) (map[string][]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }() // read-only
-	return Attrs(f)
-}
-
-// maxAttrs is the kernel's limit on the name list and on each value, in bytes.
-const maxAttrs = 64 << 10
-
-// Attrs returns the extended attributes of a file.
-func Attrs(f *os.File) (map[string][]byte, error) {
-	n, err := unix.Flistxattr(int(f.Fd()), nil)
-	if n == 0 || errors.Is(err, unix.ENOTSUP) {
-		return nil, nil //nolint:nilnil // the file has none
-	}
-	buf := make([]byte, maxAttrs)
-	if n, err = unix.Flistxattr(int(f.Fd()), buf); err != nil {
-		return nil, err
-	}
-	out := make(map[string][]byte)
-	value := make([]byte, maxAttrs)
-	for name := range strings.SplitSeq(strings.TrimSuffix(string(buf[:n]), "\x00"), "\x00") {
-		if name == "" {
-			continue
-		}
-		n, err := unix.Fgetxattr(int(f.Fd()), name, value)
-		if errors.Is(err, unix.ENODATA) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		out[name] = bytes.Clone(value[:n])
-	}
-	return out, nil
+	return filetree.Attrs(f)
 }

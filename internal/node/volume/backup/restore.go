@@ -6,14 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 )
 
 // Restore claims the directory, which fences lower generations, and restores the last backup into the empty directory dir. Errors:
@@ -59,10 +57,8 @@ func (v *Repository) fetchTree(ctx context.Context, name, to string) error {
 
 // restorer is the state of one restore.
 type restorer struct {
-	root *os.Root
+	filetree.Extractor
 	from *unpacker
-	// open are the directories that may still get entries, which would change their times and inherit their ACLs.
-	open []*entry
 }
 
 func (v *Repository) fill(ctx context.Context, dir, list string) error {
@@ -77,10 +73,10 @@ func (v *Repository) fill(ctx context.Context, dir, list string) error {
 	}
 	defer tree.close()
 	r := &restorer{}
-	if r.root, err = os.OpenRoot(dir); err != nil {
+	if r.Root, err = os.OpenRoot(dir); err != nil {
 		return err
 	}
-	defer func() { _ = r.root.Close() }() // only a handle
+	defer func() { _ = r.Root.Close() }() // only a handle
 	if r.from, err = newUnpacker(v); err != nil {
 		return err
 	}
@@ -88,10 +84,7 @@ func (v *Repository) fill(ctx context.Context, dir, list string) error {
 	for {
 		e, err := tree.read()
 		if errors.Is(err, io.EOF) {
-			return r.leave("")
-		}
-		if err == nil {
-			err = r.leave(string(e.Path))
+			return r.Finish()
 		}
 		if err == nil {
 			err = r.put(ctx, e)
@@ -102,95 +95,28 @@ func (v *Repository) fill(ctx context.Context, dir, list string) error {
 	}
 }
 
-// leave sets the metadata of the open directories that do not contain path.
-func (r *restorer) leave(path string) error {
-	for len(r.open) > 0 {
-		d := r.open[len(r.open)-1]
-		if at := string(d.Path); path != "" && (at == "." || strings.HasPrefix(path, at+"/")) {
-			return nil
-		}
-		r.open = r.open[:len(r.open)-1]
-		f, err := r.root.Open(string(d.Path))
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(give(f, d), f.Close(), r.root.Chtimes(string(d.Path), time.Unix(0, d.MTime), time.Unix(0, d.MTime))); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (r *restorer) put(ctx context.Context, e *entry) error {
 	if err := diskclaim.From(ctx).Use(diskclaim.EntryBytes); err != nil {
 		return err
 	}
 	name := string(e.Path)
+	m := filetree.Metadata{UID: int(e.UID), GID: int(e.GID), Mode: e.Mode, Attrs: e.Attrs, ModTime: time.Unix(0, e.MTime)}
 	switch {
 	case e.Mode&syscall.S_IFMT == syscall.S_IFLNK:
-		return errors.Join(r.root.Symlink(string(e.Target), name), r.root.Lchown(name, int(e.UID), int(e.GID)))
+		return r.Symlink(string(e.Target), name, m)
 	case len(e.HardLink) > 0:
-		return r.root.Link(string(e.HardLink), name)
-	case e.Mode&syscall.S_IFMT != syscall.S_IFDIR:
-		return r.file(ctx, e)
-	case name != ".":
-		if err := r.root.Mkdir(name, 0o700); err != nil {
-			return err
-		}
+		return r.Root.Link(string(e.HardLink), name)
+	case e.Mode&syscall.S_IFMT == syscall.S_IFDIR:
+		return r.Dir(name, m)
 	}
-	r.open = append(r.open, e)
-	return nil
-}
-
-func give(f *os.File, e *entry) error {
-	o := Metadata{UID: int(e.UID), GID: int(e.GID), Mode: e.Mode & 0o7777, Attrs: e.Attrs}
-	return o.Apply(f)
-}
-
-// Metadata is a file's owner, mode and extended attributes.
-type Metadata struct {
-	UID, GID int
-	Mode     uint32
-	Attrs    map[string][]byte
-}
-
-// Apply applies the owner, the mode and then the attributes, because each step can clear what a later one sets.
-func (o *Metadata) Apply(f *os.File) error {
-	fd := int(f.Fd())
-	if err := unix.Fchown(fd, o.UID, o.GID); err != nil {
-		return err
-	}
-	if err := unix.Fchmod(fd, o.Mode); err != nil {
-		return err
-	}
-	for name, value := range o.Attrs {
-		if err := unix.Fsetxattr(fd, name, value, 0); err != nil && !errors.Is(err, unix.ENOTSUP) { // this file system may lack extended attributes
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *restorer) file(ctx context.Context, e *entry) error {
-	f, err := r.root.OpenFile(string(e.Path), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := r.Create(name, e.Size)
 	if err != nil {
 		return err
 	}
-	err = r.contents(ctx, f, e)
-	if err == nil {
-		err = give(f, e)
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	at := time.Unix(0, e.MTime)
-	return r.root.Chtimes(string(e.Path), at, at)
+	return errors.Join(r.contents(ctx, f, e), r.CloseWith(f, name, m))
 }
 
 func (r *restorer) contents(ctx context.Context, f *os.File, e *entry) error {
-	if err := f.Truncate(e.Size); err != nil { // first, because XFS reserves up to twice the size of a file that writes extend
-		return err
-	}
 	at := int64(0)
 	for i := range e.Chunks {
 		p := &e.Chunks[i]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/filetree"
 )
 
 // The local cache of the last backup's metadata.
@@ -191,7 +192,7 @@ func (s *saver) walk(ctx context.Context, dir string) error {
 	if err := s.entry(ctx, root, info, "."); err != nil {
 		return err
 	}
-	return Walk(ctx, root, s.entry)
+	return filetree.Walk(ctx, root, s.entry)
 }
 
 // entry records a file, directory or symlink, and skips other types. The file is in root under the base name of its path.
