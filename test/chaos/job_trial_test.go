@@ -110,6 +110,9 @@ func (j *job) run(steps []maintenance) []result {
 			if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
 				j.t.Errorf("the SDK printed %q", lines.Bytes())
 			}
+			if r.Error != "" { // a long job reports its failures only after an hour
+				j.t.Logf("%s: trial %d failed in %s: %s", r.ended.Format(clock), r.Number, r.Step, r.Error)
+			}
 			mu.Lock()
 			r.began = results[r.Number].began
 			results[r.Number] = r

@@ -133,9 +133,9 @@ func clusterParts() []part {
 		smoke("test/hosts", "TestClusterJoin", "TestClusterDrain"),
 		{
 			tier: tierIntegration, paths: append(hosts("cluster_", "fleet_", "http_proxy_", "launch_", "roles_", "servers_"), "test/chaos"), timeout: hostTimeout,
-			first: []string{"TestChaos", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"}, alone: []string{"TestFailover"},
+			first: []string{"TestChaos", "TestCertificatesAreRenewed", "TestLaunch", "TestLaunchedAgain"}, alone: []string{"TestFailover", "TestJob"},
 		},
-		{tier: tierFull, paths: []string{"test/chaos"}, tests: []string{"TestJob", "TestWholeJob", "TestJobWithPowerLoss"}, weight: twoCPUs, timeout: 2 * time.Hour},
+		{tier: tierFull, paths: []string{"test/chaos"}, tests: []string{"TestWholeJob", "TestJobWithPowerLoss"}, weight: twoCPUs, timeout: 2 * time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "test/chaos"}, weight: twoCPUs, timeout: 30 * time.Minute,
 			tests: []string{

@@ -1,10 +1,16 @@
 // Runs a trial for each line of its input, and prints a line for each result. Both are JSON; see test/chaos/job_trial_test.go.
 // It uses the SDK with its defaults, and repeats no call.
 import { createHash, randomBytes } from 'node:crypto'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { CommandExitError, Sandbox, Template } from 'e2b'
 
 class WrongResult extends Error {}
+
+const context = mkdtempSync(join(tmpdir(), 'trials-'))
+process.on('exit', () => rmSync(context, { recursive: true }))
 
 function expect(what, got, want) {
   if (got !== want) throw new WrongResult(`${what}: got ${String(got).slice(0, 200)}, want ${String(want).slice(0, 200)}`)
@@ -28,7 +34,9 @@ async function run(trial, result, sandboxes) {
     return call()
   }
   if (!(await step('exists', () => Template.exists(trial.template, options)))) {
-    const template = Template().fromImage(trial.image).runCmd(`echo ${trial.template} >/built`, { user: 'root' })
+    const file = join(context, trial.template)
+    if (!existsSync(file)) writeFileSync(file, `${trial.template}\n`)
+    const template = Template({ fileContextPath: context }).fromImage(trial.image).copy(trial.template, '/copied').runCmd('cat /copied >/built', { user: 'root' })
     await step('build', () => Template.build(template, trial.template, options))
   }
   let sandbox = await step('create', () => Sandbox.create(trial.template, options))
