@@ -36,7 +36,10 @@ async function run(trial, result, sandboxes) {
   if (!(await step('exists', () => Template.exists(trial.template, options)))) {
     const file = join(context, trial.template)
     if (!existsSync(file)) writeFileSync(file, `${trial.template}\n`)
-    const template = Template({ fileContextPath: context }).fromImage(trial.image).copy(trial.template, '/copied').runCmd('cat /copied >/built', { user: 'root' })
+    const template = Template({ fileContextPath: context })
+      .fromImage(trial.image)
+      .copy(trial.template, '/copied')
+      .runCmd('cat /copied >/built', { user: 'root' })
     await step('build', () => Template.build(template, trial.template, options))
   }
   let sandbox = await step('create', () => Sandbox.create(trial.template, options))
