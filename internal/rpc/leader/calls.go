@@ -17,7 +17,7 @@ import (
 // flushDelay is the time for a response to leave the process after its handler has returned.
 const flushDelay = 100 * time.Millisecond
 
-// Calls tracks the calls in flight that start or save a guest. The zero value is ready to use.
+// Calls tracks the calls in flight that start, save or stop a guest. The zero value is ready to use.
 type Calls struct {
 	mu sync.Mutex
 	// open has the calls by the channel that is closed when they return.
@@ -35,9 +35,9 @@ func admits(procedure string) bool {
 	return slices.Contains([]string{"Create", "Resume", "Receive", "Arrive", "Return", "PutMachine"}, path.Base(procedure))
 }
 
-// saves reports whether an RPC writes a checkpoint or replaces a guest with one.
-func saves(procedure string) bool {
-	return slices.Contains([]string{"Pause", "Snapshot", "Rollback", "Depart"}, path.Base(procedure))
+// interrupts reports whether an RPC freezes or stops a guest.
+func interrupts(procedure string) bool {
+	return slices.Contains([]string{"Pause", "Snapshot", "Rollback", "Depart", "Kill"}, path.Base(procedure))
 }
 
 var errStopping = errors.New("its daemon is stopping")
@@ -60,7 +60,7 @@ func (c *Calls) Track(h http.Handler) http.Handler {
 func (c *Calls) begin(r *http.Request) (end func(), open bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.draining || !admits(r.URL.Path) && !saves(r.URL.Path) {
+	if c.draining || !admits(r.URL.Path) && !interrupts(r.URL.Path) {
 		return func() {}, !c.draining
 	}
 	if c.open == nil {

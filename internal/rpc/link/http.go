@@ -127,10 +127,32 @@ type transport struct{ *http.Transport }
 // RoundTrip implements http.RoundTripper.
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.Transport.RoundTrip(r)
-	if err != nil && r.Context().Err() == nil && !errors.Is(err, errdefs.ErrUnavailable) {
-		err = fmt.Errorf("%w: %w", errdefs.ErrUnavailable, err)
+	if err == nil && resp.ProtoMajor == 2 { // the other streams can be upgraded, and their readers resume them
+		resp.Body = callBody{resp.Body, r}
 	}
-	return resp, err
+	return resp, unavailable(r, err)
+}
+
+// unavailable adds ErrUnavailable to the error of a request that its caller has not canceled.
+func unavailable(r *http.Request, err error) error {
+	if err == nil || r.Context().Err() != nil || errors.Is(err, errdefs.ErrUnavailable) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", errdefs.ErrUnavailable, err)
+}
+
+// callBody is the body of an RPC's response.
+type callBody struct {
+	io.ReadCloser
+	request *http.Request
+}
+
+func (b callBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if errors.Is(err, io.EOF) {
+		return n, err
+	}
+	return n, unavailable(b.request, err)
 }
 
 // newTransport returns a transport that gets its connections from open.
