@@ -58,7 +58,8 @@ func (c *Cluster) ResolveSteady(ctx context.Context, id types.SandboxID) (Handle
 	defer cancel()
 	for {
 		h, err := c.Resolve(wait, id)
-		if cause := h.Sandbox.Cause; err != nil || h.Sandbox.State == types.StateRunning || cause != types.CauseMove && cause != types.CauseRestart {
+		passing := h.Sandbox.State != types.StateRunning && (h.Sandbox.Cause == types.CauseMove || h.Sandbox.Cause == types.CauseRestart)
+		if err != nil || !passing || isAutomatic(ctx) {
 			return h, err
 		}
 		if !retry.Wait(wait, pollInterval) {

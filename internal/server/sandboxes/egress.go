@@ -23,10 +23,11 @@ func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *type
 	if err := rules.Check(); err != nil {
 		return types.Sandbox{}, err
 	}
-	if box, err = c.cluster.Live(ctx, id); err != nil {
+	h, err := c.cluster.ResolveSteady(ctx, id)
+	if err != nil {
 		return box, err
 	}
-	if rules, err = c.cluster.Ceilings.Of(box.Project).Admit(rules, in.Proxy.Address != ""); err != nil {
+	if rules, err = c.cluster.Ceilings.Of(h.Sandbox.Project).Admit(rules, in.Proxy.Address != ""); err != nil {
 		return box, err
 	}
 	err = c.injection.Replace(ctx, id, rules, in, func(rules *types.EgressRules) (err error) {
@@ -133,7 +134,7 @@ func (c *Manager) bind(ctx context.Context, box *types.Sandbox, msg *agentv1.Cre
 }
 
 func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {
-	h, err := c.cluster.ResolveSteady(ctx, id)
+	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}

@@ -161,7 +161,7 @@ func (c *Manager) beginAgain(ctx context.Context, t *types.Template, next *task)
 
 // discardCheckpoint deletes what an earlier run has saved under the build's ID, which the next run uses again.
 func (bd *builder) discardCheckpoint(ctx context.Context, build string) error {
-	ctx, cancel := context.WithTimeout(cluster.Confirmed(ctx), bd.cluster.Limits.CallDeadline)
+	ctx, cancel := context.WithTimeout(ctx, bd.cluster.Limits.CallDeadline)
 	defer cancel()
 	nodes := bd.cluster.Nodes.Holders(build)
 	if last := bd.Builds.get(build).node; last != "" && !slices.Contains(nodes, last) { // it may not have registered yet

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -173,6 +174,27 @@ func TestNewLeaderFetchesUploads(t *testing.T) {
 		}
 		if _, _, err := c.Templates.BuildTemplate(types.InProject(t.Context(), "other"), spec); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Errorf("build of another project: %v", err)
+		}
+	})
+}
+
+// TestQueuedBuildIgnoresADeadNode has a build that no node can have, so the next server need not ask the one that is down.
+func TestQueuedBuildIgnoresADeadNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		oneSlot := func(cfg *server.Config) { cfg.Limits = cluster.Limits{MaxBuilds: 1} }
+		c, dead := servertest.NewCluster(t, oneSlot), servertest.NewNode("bbbbbb")
+		stop := servertest.RunServer(t, c.Server)
+		startBuild(t, c, "running", servertest.RecipeFrom("dir:/a"))
+		queued := startBuild(t, c, "queued", servertest.RecipeFrom("dir:/b"))
+		stop()
+		c.Join(t, dead)
+		c.Agents.Set(dead.ID, nil)
+		c.Restart(t, oneSlot)
+		c.Join(t, c.Node)
+		defer servertest.RunServer(t, c.Server)()
+		servertest.Advance(t, c, 20*time.Second, c.Node)
+		if sent := c.Node.Requests(); sent[len(sent)-1].GetBuildId() != queued.ID {
+			t.Errorf("the queued build has not started: %+v", newest(t, c, "queued"))
 		}
 	})
 }

@@ -117,6 +117,10 @@ func (bd *builder) runOnce(ctx context.Context, t task) error {
 		if err := bd.prepare(ctx, t); err != nil {
 			return err
 		}
+	} else if t.recipe != nil && t.recipe.runs == 0 { // it was in the queue of an earlier server
+		for !bd.nodesAreBack() && retry.Wait(ctx, retryAfter) {
+		}
+		return cmp.Or(ctx.Err(), errBuildLost)
 	}
 	return bd.follow(ctx, t)
 }
@@ -137,7 +141,7 @@ func (bd *builder) follow(ctx context.Context, t task) error {
 			}
 		}
 		switch {
-		case errors.Is(err, errdefs.ErrNotFound) && bd.anyReady():
+		case errors.Is(err, errdefs.ErrNotFound) && bd.nodesAreBack():
 			return errBuildLost
 		case time.Now().After(deadline):
 			_ = bd.cancelAt(ctx, t.build) // the build fails either way
@@ -148,6 +152,11 @@ func (bd *builder) follow(ctx context.Context, t task) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// nodesAreBack reports whether a node is ready, and the others have had time to register with a new server.
+func (bd *builder) nodesAreBack() bool {
+	return bd.anyReady() && !bd.cluster.Nodes.HasUnregistered(time.Now())
 }
 
 // anyReady reports whether any node is ready.
