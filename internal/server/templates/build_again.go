@@ -134,6 +134,7 @@ func (c *Manager) startAgain(ctx context.Context, lost *task) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errBuildLost, err)
 	}
+	c.Builds.retainLog(b.ID)
 	if err := c.beginAgain(ctx, &t, &next); err != nil {
 		next.release()
 		return err

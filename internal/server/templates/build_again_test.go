@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -197,4 +198,42 @@ func TestQueuedBuildIgnoresADeadNode(t *testing.T) {
 			t.Errorf("the queued build has not started: %+v", newest(t, c, "queued"))
 		}
 	})
+}
+
+// TestLogContinuesInTheNextRun reads the log as the SDKs do, from the number of entries that they have.
+func TestLogContinuesInTheNextRun(t *testing.T) {
+	for name, newServer := range map[string]bool{"same server": false, "new server": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := servertest.NewCluster(t, nil)
+				stop := servertest.RunServer(t, c.Server)
+				b := startBuild(t, c, "tools", servertest.RecipeFrom("a"))
+				var seen []string
+				poll := func() {
+					got, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: b.ID, Offset: int32(len(seen))})
+					if err != nil {
+						t.Fatal(err)
+					}
+					for _, e := range got.Entries {
+						seen = append(seen, e.Message)
+					}
+				}
+				c.Node.AppendLog(b.ID, "one", "two", "three", "four")
+				poll()
+				if c.Node.ForgetBuilds(); newServer {
+					stop()
+					c.Restart(t, nil)
+					c.Join(t, c.Node)
+					poll()
+					servertest.RunServer(t, c.Server)
+				}
+				servertest.Sleep(15 * time.Second)
+				c.Node.AppendLog(b.ID, "again")
+				poll()
+				if log := strings.Join(seen, "|"); !regexp.MustCompile(`four\|[^|]*starts again\|.*again$`).MatchString(log) {
+					t.Errorf("log: %s", log)
+				}
+			})
+		})
+	}
 }

@@ -96,6 +96,8 @@ func (bd *builder) GetBuild(ctx context.Context, q BuildQuery) (Build, error) {
 		b.Total += len(known.serverLog)
 		if b.ended() {
 			err = errors.Join(bd.finishBuild(ctx, b), bd.completeBuild(ctx, &b))
+		} else {
+			bd.Builds.recordRead(q.ID, int(q.Offset), b.Entries)
 		}
 		return b, err
 	}
@@ -104,7 +106,8 @@ func (bd *builder) GetBuild(ctx context.Context, q BuildQuery) (Build, error) {
 	}
 	record, recordErr := bd.recordedBuild(ctx, q.ID)
 	record.Entries, record.Total = entries, len(known.serverLog)
-	if recordErr == nil && !record.ended() && errors.Is(err, errdefs.ErrUnavailable) { // follow fails the build if that lasts
+	if recordErr == nil && !record.ended() { // follow starts it again, or fails it
+		bd.Builds.recordRead(q.ID, int(q.Offset), nil)
 		retry.Wait(ctx, min(q.Wait, retryAfter))
 		record.Total = max(record.Total, int(q.Offset))
 	}

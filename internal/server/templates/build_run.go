@@ -94,6 +94,7 @@ func (bd *builder) runTask(ctx context.Context, t task) {
 			return
 		}
 	}
+	bd.Builds.dropNodeLog(t.build)
 	switch {
 	case ctx.Err() != nil: // the next server continues
 	case err != nil:

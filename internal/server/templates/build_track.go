@@ -77,7 +77,10 @@ type tracked struct {
 	assigned  assignment
 	step      string
 	serverLog []wire.LogEntry
-	cancel    context.CancelFunc // cancels the preparation
+	// nodeLog and readTo are what clients have read of the current run. See build_log.go.
+	nodeLog []wire.LogEntry
+	readTo  int
+	cancel  context.CancelFunc // cancels the preparation
 	// releaseDisk releases the quota reserved for the build's sandbox. It may be nil.
 	releaseDisk func()
 	// recipe and offeredAt let identical builds find this one.
