@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -31,7 +32,16 @@ func (x *Extractor) Dir(name string, m Metadata) error {
 
 // Symlink creates a symbolic link.
 func (x *Extractor) Symlink(target, name string, m Metadata) error {
-	return errors.Join(x.Root.Symlink(target, name), x.Root.Lchown(name, m.UID, m.GID))
+	if err := errors.Join(x.Root.Symlink(target, name), x.Root.Lchown(name, m.UID, m.GID)); err != nil || m.ModTime.IsZero() {
+		return err
+	}
+	dir, err := x.Root.Open(path.Dir(name)) // Chtimes would follow the link
+	if err != nil {
+		return err
+	}
+	at := unix.NsecToTimespec(m.ModTime.UnixNano())
+	_ = unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW) // some file systems cannot
+	return dir.Close()
 }
 
 // Create creates a file of zeros, for CloseWith. Without its final size, XFS would reserve up to twice of what writes add.

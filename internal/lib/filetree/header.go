@@ -20,34 +20,33 @@ func (l Links) Header(dir *os.Root, info fs.FileInfo, name string) (h *tar.Heade
 		Name: name, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), ModTime: info.ModTime(),
 		Format: tar.FormatPAX, PAXRecords: map[string]string{},
 	}
-	switch first, met := l[st.Ino]; {
-	case info.IsDir():
-		h.Typeflag = tar.TypeDir
-	case info.Mode().Type() == fs.ModeSymlink:
+	kind := info.Mode().Type()
+	if kind&^(fs.ModeDir|fs.ModeSymlink) != 0 {
+		h.Typeflag = tar.TypeFifo
+		return h, nil, nil
+	}
+	if l != nil && st.Nlink > 1 && kind != fs.ModeDir {
+		if first, met := l[st.Ino]; met {
+			h.Typeflag, h.Linkname = tar.TypeLink, first
+			return h, nil, nil
+		}
+		l[st.Ino] = name
+	}
+	if kind == fs.ModeSymlink {
 		h.Typeflag = tar.TypeSymlink
 		h.Linkname, err = dir.Readlink(path.Base(name))
 		return h, nil, err
-	case !info.Mode().IsRegular():
-		h.Typeflag = tar.TypeFifo
-		return h, nil, nil
-	case met && st.Nlink > 1:
-		h.Typeflag, h.Linkname = tar.TypeLink, first
-		return h, nil, nil
-	default:
-		if h.Typeflag = tar.TypeReg; st.Nlink > 1 && l != nil {
-			l[st.Ino] = name
-		}
 	}
 	// Without O_NONBLOCK, a FIFO that has replaced the file would block.
 	if f, err = dir.OpenFile(path.Base(name), os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0); err != nil {
 		return nil, nil, err
 	}
 	now, err := f.Stat()
-	if err != nil || now.Mode().Type() != info.Mode().Type() {
+	if err != nil || now.Mode().Type() != kind {
 		return nil, nil, errors.Join(err, f.Close(), fs.ErrNotExist)
 	}
-	if !now.IsDir() {
-		h.Size = now.Size()
+	if h.Typeflag = tar.TypeDir; kind != fs.ModeDir {
+		h.Typeflag, h.Size = tar.TypeReg, now.Size()
 	}
 	return h, f, nil
 }

@@ -26,7 +26,7 @@ func (k *Manager) serveFileRequest(t *testing.T, method, target string, body *by
 // describeTree lists what is in a directory, with owners, links and contents.
 func describeTree(t *testing.T, dir string) string {
 	t.Helper()
-	cmd := exec.Command("sh", "-c", `find . \( -type f -printf '%P %m %U %n %T@ %s ' -exec sha256sum {} \; \) -o -type l -printf '%P %l\n' -o -printf '%P %m %U %T@\n' | LC_ALL=C sort`)
+	cmd := exec.Command("sh", "-c", `find . \( -type f -printf '%P %m %U %n %T@ %s ' -exec sha256sum {} \; \) -o -type l -printf '%P %l %n %T@\n' -o -printf '%P %m %U %T@\n' | LC_ALL=C sort`)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -43,6 +43,7 @@ func TestTreeToAnotherNode(t *testing.T) {
 	at := func(name string) string { return filepath.Join(files, name) }
 	err := errors.Join(
 		os.MkdirAll(at("a/b"), 0o750), os.WriteFile(at("a/b/\xff"), []byte("text"), 0o640), os.Symlink("/etc/passwd", at("a/link")), os.Link(at("a/b/\xff"), at("same")),
+		os.Link(at("a/link"), at("same link")), exec.Command("touch", "-h", "-d", "2002-02-02", at("a/link")).Run(),
 		os.WriteFile(at("hole"), []byte("x"), 0o600), os.Truncate(at("hole"), 8<<20), os.Lchown(at("a/b"), 1000, 1000), os.Chmod(files, 0o777),
 	)
 	if err != nil {
