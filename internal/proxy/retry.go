@@ -62,10 +62,11 @@ func awaitsNode(t target, err error) bool {
 	return t.port == GuestAgentPort && !errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, errdefs.ErrNotFound) && !errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// awaitNode is retry for a request whose node is unreachable.
+// awaitNode is retry for a request whose node is unreachable. It waits twice as long as for a resume, which by default outlasts the time
+// that the server gives a restart.
 func (f *forwarder) awaitNode(ctx context.Context, dest destination) (destination, bool, *failure) {
 	if dest.until.IsZero() {
-		dest.until = time.Now().Add(f.waits.timeout)
+		dest.until = time.Now().Add(2 * f.waits.timeout)
 	}
 	pause := time.After(retryInterval) // a router without a server fails at once
 	route, changed := f.awaitChange(ctx, dest, retryInterval)
