@@ -58,7 +58,7 @@ func newJob(t *testing.T, size jobSize) *job {
 		"--pool-min", strconv.Itoa(usual.PoolMin), "--pool-max", strconv.Itoa(usual.PoolMax), "--standing-guests", strconv.Itoa(usual.ResidentGuests),
 		"--parked-sentries", strconv.Itoa(usual.PrestartedSentries), "--storage", usual.Storage, "--log-level", "info", "--outbound-hosts", jobRegistry,
 	}
-	c := harness.NewCluster(t, harness.Shape{Flags: flags})
+	c := harness.NewCluster(t, harness.Shape{Flags: flags, ServersInMemory: true})
 	j := &job{jobSize: size, t: t, rng: rand.New(rand.NewPCG(harness.Seed(t, "JOB_SEED"), 0)), cluster: c, registry: registry.New(t, ""), keys: map[string]string{}}
 	for i := 1; i < 3; i++ {
 		c.AddServer(ServerName(i), "--server-only")

@@ -33,6 +33,8 @@ type Shape struct {
 	Disk string
 	// XFS formats those disks as XFS instead of ext4.
 	XFS bool
+	// ServersInMemory puts the servers' data directories on a tmpfs, so that the load of the nodes cannot delay their writes.
+	ServersInMemory bool
 	// Program is the binary that the hosts run. Empty means the binary under test.
 	Program string
 }
@@ -47,6 +49,8 @@ type Cluster struct {
 
 	tb    testing.TB
 	flags []string
+	// serversInMemory is that of the Shape.
+	serversInMemory bool
 }
 
 // NewCluster starts a cluster whose default template is a TinyTree. It returns when all nodes are ready and a sandbox has started.
@@ -58,7 +62,8 @@ func NewCluster(tb testing.TB, s Shape) *Cluster {
 	}
 	c := &Cluster{Lab: NewLab(tb), tb: tb, flags: append([]string{"--base-sources", "dir:" + tree}, s.Flags...)}
 	c.Lab.disk, c.Lab.xfs, c.Lab.program = s.Disk, s.XFS, s.Program
-	c.Server = c.Lab.Machine("server")
+	c.serversInMemory = s.ServersInMemory
+	c.Server = c.serverHost("server")
 	c.Servers = []*Machine{c.Server}
 	role := "server"
 	if s.AllInOne {

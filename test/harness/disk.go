@@ -21,6 +21,18 @@ func (m *Machine) disk(size string) {
 	mountDisk(m.lab.tb, m.Dir, m.DataDir(), size, m.lab.xfs)
 }
 
+// serverHost adds a host for a server.
+func (c *Cluster) serverHost(name string) *Machine {
+	c.tb.Helper()
+	m := c.Lab.Machine(name)
+	if c.serversInMemory {
+		if err := errors.Join(os.MkdirAll(m.DataDir(), 0o700), command("mount", "-t", "tmpfs", "-o", "size=16g,mode=700", "tmpfs", m.DataDir())); err != nil {
+			c.tb.Fatal(err)
+		}
+	}
+	return m
+}
+
 // UseDisk puts the data directory on a new, sparse ext4 file system. Call it before the first start.
 func (d *Daemon) UseDisk(size string) {
 	d.tb.Helper()

@@ -20,7 +20,7 @@ import (
 // AddServer joins a new host as a server with a node and a proxy. The flags are passed to `cloister join`.
 func (c *Cluster) AddServer(name string, flags ...string) *Machine {
 	c.tb.Helper()
-	m := c.Join(c.Lab.Machine(name), "server", flags...)
+	m := c.Join(c.serverHost(name), "server", flags...)
 	c.Servers = append(c.Servers, m)
 	return m
 }
