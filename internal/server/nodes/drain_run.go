@@ -112,10 +112,10 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 		waiting = nil
 	}
 	if n := ns.templates.Builds.CountOnNode(node); n > 0 {
-		waiting = append(waiting, fmt.Sprintf("%d builds are in progress", n))
+		waiting = append(waiting, fmt.Sprintf("builds in progress: %d", n))
 	}
 	if n := ns.cluster.Nodes.InFlight(node); n > 0 { // before the index, which has their sandboxes by the end of drainQuietPeriod
-		waiting = append(waiting, fmt.Sprintf("%d creates, forks or resumes are in progress", n))
+		waiting = append(waiting, fmt.Sprintf("creates, forks and resumes in progress: %d", n))
 	}
 	left := ns.cluster.Index.OnNode(node, mustMove)
 	ns.drains.change(node, func(g *drainState) {
