@@ -10,7 +10,7 @@ try {
   await sandbox.files.write('/home/user/state', 'prepared')
 
   // Each fork starts with the files, memory and processes of the original.
-  const forks = await sandbox.fork({ count: 3 })
+  const forks = await sandbox.fork({ count: 3, timeoutMs: 60_000 })
   const results = await Promise.all(forks.map(async (copy, i) => {
     if (copy instanceof Error) throw copy // forks succeed or fail independently
     try {

@@ -182,39 +182,24 @@ func (s *Standby) ServeImage(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Standby) fetchImage(ctx context.Context, digest string) (io.ReadCloser, error) {
-	return s.fetchFile(ctx, ImagePath+digest, "image "+digest)
-}
-
-// FetchUpload implements templates.FetchUpload.
-func (s *Standby) FetchUpload(ctx context.Context, name string) (io.ReadCloser, error) {
-	return s.fetchFile(ctx, UploadPath+name, "the upload")
-}
-
-// fetchFile requests a file from all other servers concurrently, so that a dead one causes no delay, and returns the first success.
-func (s *Standby) fetchFile(ctx context.Context, path, what string) (io.ReadCloser, error) {
 	all, err := s.cfg.Peer.Local.Servers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	others := addresses(all, s.cfg.Peer.File.ID)
-	probing, stop := context.WithTimeout(ctx, heartbeatTimeout)
-	defer stop()
-	holders := make(chan string, len(others))
-	for _, at := range others {
-		go func() { // returns when probing is canceled
-			body, err := s.cfg.Peers.Call(probing, at, http.MethodHead, path, nil)
-			if err != nil || body.Close() != nil {
-				at = ""
-			}
-			holders <- at
-		}()
+	at, _ := findHolder(ctx, s.cfg.Peers, addresses(all, s.cfg.Peer.File.ID), ImagePath+digest)
+	if at == "" {
+		return nil, errdefs.NotFoundf("no reachable server has image %s", digest)
 	}
-	for range others {
-		if at := <-holders; at != "" {
-			return s.cfg.Peers.Call(ctx, at, http.MethodGet, path, nil)
-		}
+	return s.cfg.Peers.Call(ctx, at, http.MethodGet, ImagePath+digest, nil)
+}
+
+// FetchUpload implements templates.FetchUpload.
+func (s *Standby) FetchUpload(ctx context.Context, name string) (io.ReadCloser, error) {
+	all, err := s.cfg.Peer.Local.Servers(ctx)
+	if err != nil {
+		return nil, err
 	}
-	return nil, errdefs.NotFoundf("no reachable server has %s", what)
+	return fetchPatiently(ctx, s.cfg.Peers, addresses(all, s.cfg.Peer.File.ID), UploadPath+name)
 }
 
 // addresses returns the cluster ports of all servers except one.

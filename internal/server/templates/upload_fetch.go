@@ -36,18 +36,25 @@ func (up *Uploads) fetchMissing(ctx context.Context, steps []recipe.Step) error 
 		if f, err := up.GetUpload(ctx, hash); err != nil || f.Complete {
 			continue
 		}
-		name := up.nameOf(ctx, hash)
-		body, err := up.Fetch(ctx, name)
+		err := up.fetch(ctx, up.nameOf(ctx, hash))
+		if err != nil && !errors.Is(err, errdefs.ErrNotFound) && !errors.Is(err, errdefs.ErrExhausted) { // that server may have stopped meanwhile
+			err = up.fetch(ctx, up.nameOf(ctx, hash))
+		}
 		if errors.Is(err, errdefs.ErrNotFound) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		_, err = up.files.Put(up.owner(types.ScopeOf(ctx).Project()), name, -1, body)
-		if err := errors.Join(err, body.Close()); err != nil {
-			return err
-		}
 	}
 	return nil
+}
+
+func (up *Uploads) fetch(ctx context.Context, name string) error {
+	body, err := up.Fetch(ctx, name)
+	if err != nil {
+		return err
+	}
+	_, err = up.files.Put(up.owner(types.ScopeOf(ctx).Project()), name, -1, body)
+	return errors.Join(err, body.Close())
 }
