@@ -71,7 +71,7 @@ type openRequest interface {
 
 // guest is one sandbox. Its fields are guarded by guests.mu.
 type guest struct {
-	route types.Route // the newest route that a request has used
+	route types.Route // the newest route that a request has used, or that of a move since then
 	conns
 	open map[openRequest]tokenHolders
 	// joined is when a request last started or finished.
@@ -156,21 +156,25 @@ func (g *guests) leave(id types.SandboxID, r openRequest) {
 
 // changed handles a change of a sandbox's route.
 func (g *guests) changed(r types.Route) {
-	switch {
-	case r.State.Ended():
+	if r.State.Ended() {
 		g.drop(r.ID, errSandboxEnded)
-	case r.State != types.StateRunning:
-		g.release(r.ID)
+	} else {
+		g.release(r)
 	}
 }
 
-// release closes a sandbox's idle connections, and the others when their requests finish.
-func (g *guests) release(id types.SandboxID) {
+// release closes the idle connections of a sandbox that has moved or does not run, and the others when their requests finish. After a
+// move, the loss of the old node no longer concerns its requests, which may be waiting for slow clients.
+func (g *guests) release(r types.Route) {
 	g.mu.Lock()
-	gu := g.byID[id]
-	if gu == nil {
+	gu := g.byID[r.ID]
+	moved := gu != nil && r.State == types.StateRunning && r.Node != gu.route.Node && r.Generation > gu.route.Generation
+	if gu == nil || r.State == types.StateRunning && !moved {
 		g.mu.Unlock()
 		return
+	}
+	if moved {
+		gu.route = r
 	}
 	old := gu.conns
 	gu.conns = g.newConns(gu.route, gu.activity)

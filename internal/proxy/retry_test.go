@@ -232,3 +232,19 @@ func TestActivityRetainedUntilAcked(t *testing.T) {
 		t.Error("activity was not evicted after it was acknowledged")
 	}
 }
+
+// TestMovedSandboxOutlivesItsOldNode has a client that is still reading when the drained node is removed.
+func TestMovedSandboxOutlivesItsOldNode(t *testing.T) {
+	r := newRig(t, nil)
+	r.set(testID, types.Route{Node: "aaaaaa", State: types.StateRunning, Generation: 1})
+	entered, release := make(chan struct{}), make(chan struct{})
+	r.listen(t, testID, 8000, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(entered); <-release }))
+	out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
+	<-entered
+	r.proxy.Changed(types.Route{ID: testID, Node: "bbbbbb", State: types.StateRunning, Generation: 2})
+	r.proxy.NodeDown("aaaaaa")
+	close(release)
+	if got := <-out; got.status != http.StatusOK {
+		t.Errorf("%+v", got)
+	}
+}

@@ -92,13 +92,13 @@ func (t *Table) take(ctx context.Context, tr traffic, msg *proxyv1.WatchResponse
 	}
 	changed, down := t.apply(ctx, msg, w)
 	t.metrics.changes.Add(float64(len(msg.GetRoutes())))
-	for _, id := range down {
-		tr.NodeDown(id)
-	}
 	pausing := false
 	for _, r := range changed {
 		tr.Changed(r)
 		pausing = pausing || r.State == types.StatePausing
+	}
+	for _, id := range down { // after the moves off it
+		tr.NodeDown(id)
 	}
 	if pausing && msg.GetVersion() > 0 {
 		t.prompted()

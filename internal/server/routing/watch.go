@@ -218,17 +218,17 @@ func (rt *Router) followRoutes(ctx context.Context, f Follower) {
 			}
 		}
 		at = batch.UpTo
-		for _, id := range batch.Nodes {
-			if n, known := rt.cluster.Routes.Node(id); !known || n.Down {
-				f.NodeDown(id)
-			}
-		}
 		for _, id := range batch.Sandboxes {
 			r := types.Route{ID: id, State: types.StateDeleted}
 			if box, known := rt.cluster.Lookup(id); known {
 				r = box.Route()
 			}
 			f.Changed(r)
+		}
+		for _, id := range batch.Nodes { // after the moves off it
+			if n, known := rt.cluster.Routes.Node(id); !known || n.Down {
+				f.NodeDown(id)
+			}
 		}
 		select {
 		case <-ctx.Done():
