@@ -13,6 +13,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -101,6 +103,17 @@ func TestStoppedNodeIsDownInTheEnd(t *testing.T) {
 		}
 		if synctest.Wait(); servertest.StateOf(t, c, box.ID) != types.StateLost {
 			t.Error("the sandbox is not lost")
+		}
+	})
+}
+
+func TestStopDoesNotExtendALongTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits = cluster.Limits{DownAfter: time.Minute} })
+		servertest.Run(t, c)
+		announceStop(t, c, c.Node)
+		if servertest.Disconnect(t, c, c.Node, 62*time.Second); !c.Cluster.Nodes.IsDown(c.Node.ID) {
+			t.Error("the node is not down")
 		}
 	})
 }
