@@ -10,6 +10,6 @@ import (
 func TestFilesArePublishedDurably(t *testing.T) {
 	(&sourcetest.Rule{
 		Dirs:  []string{"cli", "core", "daemon", "engine", "image", "installer", "node", "proxy", "rpc", "server"},
-		Calls: `^(os|unix|[\w.]*root)\.((Rename|Link)\w*\(|WriteFile\([^"])`, Exceptions: "testdata/unsynced.txt", Advice: "use package durable",
+		Calls: `^(os|unix|[\w.]*[rR]oot)\.((Rename|Link)\w*\(|WriteFile\([^"])`, Exceptions: "testdata/unsynced.txt", Advice: "use package durable",
 	}).Check(t)
 }

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/lib/durable"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // flushDir syncs a directory's entries.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/lib/durable"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // typeRetained marks the entries of an exact copy that belong in the directory of retained files. Releases before 0.5 skip them.

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/origin"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // xattr is the prefix of extended attributes in tar headers.

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // Extractor recreates a tree from the entries of Write. It writes only below its directory.

@@ -14,8 +14,8 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // The PAX records.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // maxReadAttempts limits the attempts to read a file that keeps changing.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // Restore claims the directory, which fences lower generations, and restores the last backup into the empty directory dir. Errors:

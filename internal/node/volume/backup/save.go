@@ -14,7 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
-	"github.com/cloister-dev/cloister/internal/lib/filetree"
+	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
 // The local cache of the last backup's metadata.
