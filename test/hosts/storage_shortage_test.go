@@ -104,10 +104,11 @@ func TestFullMemoryPausesTheCause(t *testing.T) {
 		"--sandbox-memory", "1150MiB", "--pool-max", "0", "--pool-min", "0", "--parked-sentries", "0")
 	largest, neighbors := create(t, d).ID, []string{create(t, d).ID, create(t, d).ID}
 	for _, id := range neighbors {
-		run(t, d, id, "dd if=/dev/zero of=/dev/shm/a bs=1M count=245")
+		run(t, d, id, "dd if=/dev/zero of=/dev/shm/a bs=1M count=255")
 	}
-	// All fit into the budget, so that a starved daemon does not fail the test.
-	run(t, d, largest, "(sleep 2; dd if=/dev/zero of=/dev/shm/a bs=1M count=570; echo status $? >done) </dev/null >/dev/null 2>&1 &")
+	// All fit into the budget, so that a starved daemon does not fail the test. It can miss the burst, and stops only a sandbox that still grows.
+	const grow = "dd if=/dev/zero of=/dev/shm/a bs=1M count=540 && for ((i = 0; i < 15; i++)); do sleep 1; dd if=/dev/zero of=/dev/shm/$i bs=1M count=2; done"
+	run(t, d, largest, "(sleep 2; "+grow+"; echo status $? >done) </dev/null >/dev/null 2>&1 &")
 	awaitReason(t, d, largest, "paused", "its node is low on memory, and sandbox "+largest)
 	for _, id := range neighbors {
 		awaitReason(t, d, id, "running", "")
