@@ -27,6 +27,9 @@ var (
 // ErrOutcomeUnknown accompanies a kind if the operation may or may not have been performed. A retry could perform it twice.
 var ErrOutcomeUnknown = errors.New("outcome unknown")
 
+// ErrInterrupted accompanies ErrUnavailable if a link broke during a call. Whether that leaves the outcome unknown depends on the call.
+var ErrInterrupted = errors.New("call interrupted")
+
 // ErrSaving accompanies ErrConflict while a running sandbox is stopped for a fork or a snapshot. The save has its own timeout, so a caller
 // can retry until it gets another result.
 var ErrSaving = errors.New("save in progress")

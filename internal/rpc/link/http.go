@@ -127,11 +127,27 @@ type transport struct{ *http.Transport }
 // RoundTrip implements http.RoundTripper.
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.Transport.RoundTrip(r)
-	if err == nil && resp.ProtoMajor == 2 { // the other streams can be upgraded, and their readers resume them
+	if !t.Protocols.UnencryptedHTTP2() { // the other streams can be upgraded, and their readers resume them
+		return resp, unavailable(r, err)
+	}
+	if err == nil {
 		resp.Body = callBody{resp.Body, r}
 	}
-	return resp, unavailable(r, err)
+	return resp, callError(r, err)
 }
+
+// callError is unavailable for an RPC. The errors of opening a stream have that kind already, so any other has interrupted the call.
+func callError(r *http.Request, err error) error {
+	if err == nil || r.Context().Err() != nil || errors.Is(err, errdefs.ErrUnavailable) {
+		return err
+	}
+	return interruptedError{unavailable(r, err)}
+}
+
+// interruptedError adds ErrInterrupted to an error, without changing its text.
+type interruptedError struct{ error }
+
+func (e interruptedError) Unwrap() []error { return []error{e.error, errdefs.ErrInterrupted} }
 
 // unavailable adds ErrUnavailable to the error of a request that its caller has not canceled.
 func unavailable(r *http.Request, err error) error {
@@ -152,7 +168,7 @@ func (b callBody) Read(p []byte) (int, error) {
 	if errors.Is(err, io.EOF) {
 		return n, err
 	}
-	return n, unavailable(b.request, err)
+	return n, callError(b.request, err)
 }
 
 // newTransport returns a transport that gets its connections from open.

@@ -61,8 +61,9 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 	msg.Reservation = room.ID()
 	resp, err := c.callCreate(ctx, agent, msg)
 	room.Release(resp.GetLoad())
-	asked := !wire.NoResponse(err)
-	if err = wire.FromNode(node, err); !asked {
+	// A node that restarts has responded to its creates, or canceled them, before it closes its link.
+	unknown := wire.NoResponse(err) || errors.Is(err, errdefs.ErrInterrupted) && !c.Nodes.IsRestarting(node)
+	if err = wire.FromNode(node, err); unknown {
 		err = MarkedAs(err, errdefs.ErrOutcomeUnknown)
 	}
 	if ctx.Err() == nil || err == nil { // a canceled request is not the node's failure

@@ -258,3 +258,39 @@ func TestRequestsWaitForATemporaryPause(t *testing.T) {
 		}
 	})
 }
+
+// TestCreateWhoseLinkBreaks expects a retry only on a node that restarts, which finishes or cancels its creates before it stops.
+func TestCreateWhoseLinkBreaks(t *testing.T) {
+	for name, restarts := range map[string]bool{"failure": false, "restart": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := servertest.NewRunningCluster(t)
+				broken := &breakingNode{Node: c.Node, broken: make(chan struct{})}
+				c.Agents.Set(c.Node.ID, broken)
+				created := inBackground(func() error {
+					_, err := c.Sandboxes.Create(t.Context(), servertest.MinuteRequest())
+					return err
+				})
+				if synctest.Wait(); restarts {
+					back := restart(t, c, c.Node)
+					defer func() { <-back }()
+				}
+				close(broken.broken)
+				if err := created(); restarts && err != nil || !restarts && !errors.Is(err, errdefs.ErrOutcomeUnknown) {
+					t.Errorf("got %v", err)
+				}
+			})
+		})
+	}
+}
+
+// breakingNode holds each create until its link breaks.
+type breakingNode struct {
+	*servertest.Node
+	broken chan struct{}
+}
+
+func (n *breakingNode) Create(context.Context, *agentv1.CreateRequest) (*agentv1.CreateResponse, error) {
+	<-n.broken
+	return nil, connect.NewError(connect.CodeUnavailable, errors.Join(errdefs.ErrUnavailable, errdefs.ErrInterrupted))
+}
