@@ -108,3 +108,21 @@ func TestWorkshopTransfersExplainTheirWait(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumesOnAMissingNodeGetAWarning(t *testing.T) {
+	w := newStubWorld(t, func(path string) string {
+		return map[string]string{
+			"/v1/nodes":           `[{"id": "a", "name": "one", "state": "ready"}, {"id": "b", "name": "two", "state": "down"}]`,
+			"/v1/storage-classes": `[{"name": "disk", "driver": "local"}, {"name": "share", "driver": "nfs"}]`,
+			"/v1/volumes/gone":    `{"name": "gone", "class": "disk", "node_id": "c"}`,
+			"/v1/volumes": `[{"name": "fine", "class": "disk", "node_id": "a"}, {"name": "away", "class": "disk", "node_id": "b"},
+				{"name": "gone", "class": "disk", "node_id": "c"}, {"name": "remote", "class": "share", "node_id": "c"}]`,
+		}[path]
+	})
+	const away, gone = "warning: volume away: its files are on node two, which is down\n", "warning: volume gone: its files are on node c, which was removed\n"
+	for args, want := range map[string]string{"volume ls": away + gone, "volume show gone": gone} {
+		if r := w.do(strings.Fields(args)...); r.code != 0 || r.err != want {
+			t.Errorf("%s: %+v", args, r)
+		}
+	}
+}

@@ -101,8 +101,8 @@ func memoryShare(r client.Resources) string { return command.Size(r.MemoryBytes)
 
 func diskShare(r client.Resources) string { return command.Size(r.DiskBytes) }
 
-// hasUsage reports whether the node has reported its usage since the server started. A file system that holds a node is never empty.
-func hasUsage(n client.Node) bool { return n.UsedDisk > 0 }
+// hasUsage reports whether the node's usage is known and current. A file system that holds a node is never empty.
+func hasUsage(n client.Node) bool { return n.UsedDisk > 0 && n.State != string(types.NodeDown) }
 
 // usage formats the share of a resource that is in use.
 func usage(n client.Node, part float64) string {

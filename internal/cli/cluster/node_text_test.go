@@ -87,3 +87,11 @@ func TestAllocatedOnAFullDisk(t *testing.T) {
 		t.Errorf("allocated: %s, want 100%%", got)
 	}
 }
+
+func TestDownNodeShowsNoUsage(t *testing.T) {
+	n := client.Node{State: "down", UsedDisk: 0.75, UsedMemory: 0.5}
+	n.Machine.DiskBytes, n.Machine.MemoryBytes = 8<<30, 4<<30
+	if disk, memory := freeDisk(n), physical(n, memoryShare); disk != "-" || memory != "-/4GiB" {
+		t.Errorf("free disk %q and memory %q, want no figures from the last report", disk, memory)
+	}
+}

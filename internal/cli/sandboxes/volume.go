@@ -91,6 +91,7 @@ func (vc volumeCommands) volumeList() *cobra.Command {
 				return cn.Check(err)
 			}
 			return vc.Print(all, func(w io.Writer) {
+				vc.warnOfMissingNodes(c.Context(), cn, all...)
 				nodes := command.NodesOf(c.Context(), cn)
 				command.ProjectRows(w, []string{"NAME", "CLASS", "SIZE", "SHARED", "NODE", "MOUNTED BY", "CREATED", "LAST COPY"}, all, func(v client.Volume) string { return v.Project }, func(v client.Volume) []string {
 					return []string{v.Name, v.Class, command.SizeOrDash(v.SizeBytes), strconv.FormatBool(v.Shared), command.OrDash(nodes.Of(v.NodeID)), command.OrDash(strings.Join(v.MountedBy, ",")), command.Ago(v.CreatedAt), lastCopy(&v)}
@@ -117,6 +118,7 @@ func (vc volumeCommands) volumeShow() *cobra.Command {
 				return cn.Check(err)
 			}
 			return vc.Print(v, func(w io.Writer) {
+				vc.warnOfMissingNodes(c.Context(), cn, v)
 				command.Row(w, "name", v.Name)
 				command.Row(w, "id", v.ID)
 				command.Row(w, "class", v.Class)

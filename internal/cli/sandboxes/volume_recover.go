@@ -1,12 +1,16 @@
 package sandboxes
 
 import (
+	"context"
+	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -20,6 +24,28 @@ func lastCopy(v *client.Volume) string {
 		text += " (" + clientconn.Printable(v.CopyError) + ")"
 	}
 	return text
+}
+
+// warnOfMissingNodes names the volumes whose files are on a node that is down or removed. It is silent if the caller may not list nodes.
+func (vc volumeCommands) warnOfMissingNodes(ctx context.Context, cn *clientconn.Conn, all ...client.Volume) {
+	api := cn.API.WithAccessCheck() // implicit requests; a denial must not be audited
+	nodes, err := api.ListNodes(ctx)
+	if err != nil {
+		return
+	}
+	classes, _ := api.ListStorageClasses(ctx) // without them, no volume counts as local
+	for _, v := range all {
+		local := slices.ContainsFunc(classes, func(c client.StorageClass) bool {
+			return c.Name == v.Class && (&types.Volume{Driver: types.StorageDriver(c.Driver)}).NodeLocal()
+		})
+		switch at := slices.IndexFunc(nodes, func(n client.Node) bool { return n.ID == v.NodeID }); {
+		case !local || v.NodeID == "":
+		case at < 0:
+			_, _ = fmt.Fprintf(vc.Err, "warning: volume %s: its files are on node %s, which was removed\n", v.Name, v.NodeID)
+		case nodes[at].State == string(types.NodeDown):
+			_, _ = fmt.Fprintf(vc.Err, "warning: volume %s: its files are on node %s, which is down\n", v.Name, nodes[at].Name)
+		}
+	}
 }
 
 func (vc volumeCommands) volumeRecover() *cobra.Command {

@@ -168,11 +168,15 @@ func (ns *Manager) CheckEmpty(id types.NodeID, name string, away bool) error {
 	if len(here) > 0 && !away {
 		return errdefs.Conflictf("node %s has %d sandboxes; move them with `cloister node drain %s`, or kill them with --force", name, len(here), name)
 	}
+	advice := "move them with `cloister node drain --all " + name + "`, or abandon them with --force"
+	if away {
+		advice = "start the node and " + advice
+	}
 	if disks := ns.volumes.CountLostWith(id); disks > 0 {
-		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; move them with `cloister node drain --all %[1]s`, or abandon them with --force", name, disks)
+		return errdefs.Conflictf("node %s has %d volumes, whose files would be lost; %s", name, disks, advice)
 	}
 	if machines := ns.vms.CountOnNode(id); machines > 0 {
-		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; move them with `cloister node drain --all %[1]s`, or abandon them with --force", name, machines)
+		return errdefs.Conflictf("node %s has the disks of %d VMs, which would be lost; %s", name, machines, advice)
 	}
 	return nil
 }
