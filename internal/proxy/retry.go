@@ -62,8 +62,8 @@ func awaitsNode(t target, err error) bool {
 	return t.port == GuestAgentPort && !errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, errdefs.ErrNotFound) && !errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// awaitNode is retry for a request whose node is unreachable. It waits twice as long as for a resume, which by default outlasts the time
-// that the server gives a restart.
+// awaitNode is retry for a request whose node is unreachable. It waits twice as long as for a resume, which by default outlasts
+// types.MaxRestart.
 func (f *forwarder) awaitNode(ctx context.Context, dest destination) (destination, bool, *failure) {
 	if dest.until.IsZero() {
 		dest.until = time.Now().Add(2 * f.waits.timeout)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -247,4 +248,25 @@ func TestMovedSandboxOutlivesItsOldNode(t *testing.T) {
 	if got := <-out; got.status != http.StatusOK {
 		t.Errorf("%+v", got)
 	}
+}
+
+// TestWaitForANodeOutlastsARestart also checks that the wait ends before the SDKs' request timeout.
+func TestWaitForANodeOutlastsARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFakeCluster()
+		w.set(testID, types.Route{State: types.StateRunning, Generation: 1})
+		p, err := New(Config{Router: w, Dialer: w})
+		route, routeErr := w.Route(t.Context(), testID)
+		if err := errors.Join(err, routeErr); err != nil {
+			t.Fatal(err)
+		}
+		began, dest := time.Now(), destination{target: target{id: testID, port: GuestAgentPort}, route: route}
+		unreachable := failedAttempt{err: &dialError{err: errdefs.Unavailablef("the node is not connected")}}
+		for again := true; again; {
+			dest, again, _ = p.forwarder.retry(t.Context(), dest, unreachable, false)
+		}
+		if took := time.Since(began); took <= types.MaxRestart || took >= time.Minute {
+			t.Errorf("the request waited for %s", took)
+		}
+	})
 }

@@ -23,6 +23,9 @@ const (
 	ProxySecurityLevel = SecurityLevelHolders
 )
 
+// MaxRestart is how long requests wait for a daemon that restarts. It is below the SDKs' request timeout.
+const MaxRestart = 45 * time.Second
+
 // TaintEffect is what a taint does to sandboxes that do not tolerate it.
 type TaintEffect string
 

@@ -17,10 +17,9 @@ import (
 // and requests that need the node wait for it.
 
 const (
-	// A restart may take restartFactor times DownAfter, because the daemon of a busy host is slow to stop and to start. maxRestart limits
-	// that extension to what a request can wait.
+	// A restart may take restartFactor times DownAfter, because the daemon of a busy host is slow to stop and to start.
+	// types.MaxRestart limits that extension.
 	restartFactor = 3
-	maxRestart    = 45 * time.Second
 	// restartPoll is the interval between attempts to reach a node that restarts.
 	restartPoll = 100 * time.Millisecond
 )
@@ -30,7 +29,7 @@ func (m *nodeEntry) restarting() bool { return m.stopped && m.state != types.Nod
 
 // mayStillRestart reports whether a node that has been silent for this long is expected back with running sandboxes. It requires mu.
 func (f *NodeTable) mayStillRestart(m *nodeEntry, silent time.Duration) bool {
-	return m.stopped && m.load.Evacuation == agentv1.Evacuation_EVACUATION_UNSPECIFIED && silent < min(restartFactor*f.limits.DownAfter, maxRestart)
+	return m.stopped && m.load.Evacuation == agentv1.Evacuation_EVACUATION_UNSPECIFIED && silent < min(restartFactor*f.limits.DownAfter, types.MaxRestart)
 }
 
 // Restart reports whether a node is restarting now, and whether it has been at any time since the given one.

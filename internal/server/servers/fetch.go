@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
-
-// restartWait is how long a server that may have a file has to restart. It is below the SDKs' request timeout.
-const restartWait = 45 * time.Second
 
 // findHolder returns the address of a server that has a file, or "". It asks all concurrently, so that a dead one causes no delay.
 // certain is false if one has not responded.
@@ -46,7 +44,7 @@ func findHolder(ctx context.Context, via peers, servers []string, path string) (
 
 // fetchPatiently requests a file that only one server has. That is the previous leader, which may be restarting. Errors: ErrNotFound.
 func fetchPatiently(ctx context.Context, via peers, servers []string, path string) (io.ReadCloser, error) {
-	for end := time.Now().Add(restartWait); ; {
+	for end := time.Now().Add(types.MaxRestart); ; {
 		at, certain := findHolder(ctx, via, servers, path)
 		if at != "" {
 			if body, err := via.Call(ctx, at, http.MethodGet, path, nil); err == nil {

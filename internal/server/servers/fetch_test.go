@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // restartingPeers has one server that lacks every file, and one that has "/file" but responds only from back on.
@@ -35,7 +36,7 @@ func TestFetchWaitsForARestartingServer(t *testing.T) {
 		want       error
 	}{
 		"restarts":     {"/file", 20 * time.Second, 20 * time.Second, nil},
-		"stays away":   {"/file", time.Hour, restartWait, errdefs.ErrNotFound},
+		"stays away":   {"/file", time.Hour, types.MaxRestart, errdefs.ErrNotFound},
 		"missing file": {"/other", 0, 0, errdefs.ErrNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
