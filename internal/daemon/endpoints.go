@@ -97,17 +97,18 @@ func (d *daemon) openAPI(ctx context.Context, met security) (handler http.Handle
 	if err != nil {
 		return nil, err
 	}
-	endStreams := func() {} // a leader ends its streams when it steps down
+	l = socket.Limit(l, apiConnections, d.cfg.TrustedRanges()...)
 	if d.server != nil {
 		handler = d.server.apiHandler(telemetry.MetricsHandler(d.metrics))
-		d.admin, endStreams = asAdmin(handler), d.server.endStreams
-	} else {
+		d.admin = asAdmin(handler)
+		f := newEndpoint("api-addr", met.listener(l), handler)
+		f.server.RegisterOnShutdown(d.server.endStreams)
+		d.addEndpoint(f)
+	} else { // a leader ends its streams when it steps down
 		handler, d.admin = d.group.apiHandler(), d.group.rootHandler()
 		d.traffic = d.group.orStandalone(d.traffic, func(n *standalone.Node) http.HandlerFunc { return n.ServeTraffic })
+		d.addEndpoint(newDrainingEndpoint("api-addr", l, met, handler))
 	}
-	f := newEndpoint("api-addr", met.listener(socket.Limit(l, apiConnections, d.cfg.TrustedRanges()...)), handler)
-	f.server.RegisterOnShutdown(endStreams)
-	d.addEndpoint(f)
 	return handler, d.openSSHGateway(ctx)
 }
 

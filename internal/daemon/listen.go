@@ -28,6 +28,8 @@ type endpoint struct {
 	server   *http.Server
 	// serve, if set, serves instead of server, with the same contract as run.
 	serve func(ctx context.Context, grace time.Duration) error
+	// drainer, if set, is the listener.
+	drainer *socket.Drainer
 }
 
 // listenTCP opens a TCP listener. Its error names the setting to change.
@@ -55,6 +57,15 @@ func newEndpoint(name string, l net.Listener, h http.Handler) *endpoint {
 	}}
 }
 
+// newDrainingEndpoint returns an endpoint whose shutdown first lets the JavaScript SDK move to another server. That SDK cannot repeat a
+// request with a body that a GOAWAY has refused. Other clients can, and some take the advance GOAWAY for the connection's end.
+func newDrainingEndpoint(name string, l net.Listener, met security, h http.Handler) *endpoint {
+	drainer := socket.NewDrainer(l, met.listener, func(r *http.Request) bool { return r.Header.Get("Lang") == "js" })
+	f := newEndpoint(name, drainer, drainer.Handler(h))
+	f.drainer = drainer
+	return f
+}
+
 // run serves until ctx is done, then waits up to grace for in-flight requests.
 func (f *endpoint) run(ctx context.Context, grace time.Duration) error {
 	if f.serve != nil {
@@ -66,6 +77,11 @@ func (f *endpoint) run(ctx context.Context, grace time.Duration) error {
 	defer cancel()
 	wg.Go(func() {
 		<-ctx.Done()
+		if f.drainer != nil {
+			drainCtx, stop := context.WithTimeout(context.WithoutCancel(ctx), grace)
+			defer stop()
+			f.drainer.Drain(drainCtx)
+		}
 		stopCtx, stop := context.WithTimeout(context.WithoutCancel(ctx), grace)
 		defer stop()
 		if f.server.Shutdown(stopCtx) != nil {

@@ -2,7 +2,7 @@
 // port.
 //
 // Its listeners are safe for concurrent use. They own their accept goroutines, from the first Accept until Close returns, and the
-// connections that Accept has not returned yet. mergedListener.mu is a leaf lock.
+// connections that Accept has not returned yet. mergedListener.mu and Drainer.mu are leaf locks.
 package socket
 
 import (
@@ -67,12 +67,16 @@ func (g *mergedListener) start() {
 	}
 }
 
-// accept forwards the connections and errors of one listener until it is closed.
+// accept forwards the connections and errors of one listener until it is closed. It reports that after the last connection.
 func (g *mergedListener) accept(l net.Listener) {
+	var introductions sync.WaitGroup
 	for {
 		conn, err := l.Accept()
 		switch {
 		case err != nil:
+			if errors.Is(err, net.ErrClosed) {
+				introductions.Wait()
+			}
 			select {
 			case g.failed <- err:
 			case <-g.done:
@@ -83,7 +87,7 @@ func (g *mergedListener) accept(l net.Listener) {
 		case g.prepare == nil:
 			g.pass(conn, conn)
 		default:
-			g.work.Go(func() { g.introduce(conn) })
+			introductions.Go(func() { g.introduce(conn) })
 		}
 	}
 }
