@@ -35,7 +35,9 @@ func (f *foreignFilter) isForeign(ctx context.Context, box *types.Sandbox, now t
 			c.cluster.Orphans.Add(*box, now)
 		}
 	}
-	f.ids = append(f.ids, box.ID)
+	if _, known := c.cluster.Index.Get(box.ID); known || !box.State.Ended() { // a new leader has no record of a killed sandbox's move
+		f.ids = append(f.ids, box.ID)
+	}
 	return true
 }
 

@@ -33,7 +33,7 @@ func aboutFailover(message string) bool {
 	return slices.ContainsFunc([]string{
 		"lost TCP streaming connection", "closed TCP streaming connection", "failed to reach the peer URL", "failed to get version",
 		"prober detected unhealthy status", "ignored out-of-date read index response", "waiting for ReadIndex response took too long",
-		"dropped internal Raft message",
+		"dropped internal Raft message", "failed to publish local member",
 	}, func(prefix string) bool { return strings.HasPrefix(message, prefix) })
 }
 

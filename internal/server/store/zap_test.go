@@ -25,6 +25,7 @@ func TestZapLogger(t *testing.T) {
 	log.Error("failed to update storage version", zap.Error(errors.New("cannot detect: missing term information")))
 	log.Error("setting up serving from embedded etcd failed.", zap.Error(&net.OpError{Op: "accept", Err: net.ErrClosed}))
 	log.Warn("lost TCP streaming connection with remote peer")
+	log.Warn("failed to publish local member to cluster through raft")
 	log.With(zap.String("local-member-id", "abc")).Warn("slow fdatasync", zap.Int("took", 3))
 	log.Error("failed to update storage version", zap.Error(errors.New("disk on fire")))
 	want := `level=WARN msg=etcd local_member_id=abc detail="slow fdatasync" took=3
