@@ -95,7 +95,9 @@ type Elector struct {
 	// retiring is set when the daemon stops. ledAt is the last time at which any server was known to lead.
 	retiring bool
 	ledAt    time.Time
-	changed  chan struct{}
+	// relays counts the writes in flight that other servers have forwarded to this one.
+	relays  int
+	changed chan struct{}
 }
 
 // New returns an Elector, which Run drives.
@@ -317,7 +319,8 @@ func (e *Elector) StepDown(raftID uint64) {
 	}
 }
 
-// Retire prepares a shutdown. If this server leads and a standby is ready, it steps down and waits until that standby leads.
+// Retire prepares a shutdown. If this server leads and a standby is ready, it steps down and waits until that standby leads. It
+// then waits for the writes that other servers sent during a step-down, which still pass through this one.
 func (e *Elector) Retire(ctx context.Context) {
 	var own *term
 	var plane *Plane
@@ -326,17 +329,17 @@ func (e *Elector) Retire(ctx context.Context) {
 			plane = own.plane
 		}
 	})
-	if plane == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, drainWrites+holdTimeout)
 	defer cancel()
-	next, err := plane.Successor(ctx)
-	if err != nil {
-		return
+	if plane != nil {
+		next, err := plane.Successor(ctx)
+		if err != nil {
+			return
+		}
+		e.StepDown(next)
+		e.await(ctx, func() bool { return e.followsOther() || e.term != nil && e.term != own })
 	}
-	e.StepDown(next)
-	e.await(ctx, func() bool { return e.followsOther() || e.term != nil && e.term != own })
+	e.await(ctx, func() bool { return e.relays == 0 || e.term != nil && e.term.ctx.Err() == nil })
 }
 
 // errNoLeader returns the error for a request that found no leader.

@@ -74,9 +74,10 @@ type destination struct {
 	tenure, requests context.Context //nolint:containedctx // the lifetime of the leader's term
 }
 
-// route waits for a leader until a deadline, which a step-down extends. accept is called under mu, and reports whether this server's term
-// takes the request. Errors: ErrUnavailable.
+// route waits for a leader until a deadline, which this server's step-down or start of a term extends. accept is called under mu, and
+// reports whether this server's term takes the request. Errors: ErrUnavailable.
 func (e *Elector) route(ctx context.Context, deadline time.Time, accept func(*term) bool) (d destination, err error) {
+	latest := deadline.Add(types.MaxRestart - holdTimeout)
 	found := func() bool {
 		switch t := e.term; {
 		case t != nil && t.serving() && accept(t):
@@ -85,6 +86,11 @@ func (e *Elector) route(ctx context.Context, deadline time.Time, accept func(*te
 			d = destination{leader: e.leader, tenure: e.tenure, requests: e.requests}
 		case t != nil && t.draining:
 			deadline = time.Now().Add(holdTimeout)
+			return false
+		case t != nil && !t.settled && t.ctx.Err() == nil:
+			if deadline = time.Now().Add(holdTimeout); deadline.After(latest) {
+				deadline = latest
+			}
 			return false
 		default:
 			return false
@@ -110,6 +116,9 @@ func (e *Elector) route(ctx context.Context, deadline time.Time, accept func(*te
 func (e *Elector) dispatch(w http.ResponseWriter, r *http.Request, from origin) {
 	r.Header.Del(originHeader)
 	if !isRead(r) {
+		if from.hops > 0 {
+			defer e.beginRelay()()
+		}
 		e.delayAfterFreeze(r)
 	}
 	var inFlight *int
@@ -169,6 +178,22 @@ func (e *Elector) finish(t *term, inFlight *int) {
 	e.mu.Unlock()
 	if awaited {
 		e.update(func() {})
+	}
+}
+
+// beginRelay counts a write from another server, until the returned function is called.
+func (e *Elector) beginRelay() (end func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.relays++
+	return func() {
+		e.mu.Lock()
+		e.relays--
+		awaited := e.retiring
+		e.mu.Unlock()
+		if awaited {
+			e.update(func() {})
+		}
 	}
 }
 
