@@ -50,6 +50,9 @@ func (c *slowClient) until(match func(http2.Frame) bool) {
 		if f, ok := frame.(*http2.GoAwayFrame); ok && !c.goneAway {
 			c.lastID, c.goneAway = f.LastStreamID, true
 		}
+		if f, ok := frame.(*http2.PingFrame); ok {
+			c.must(c.framer.WritePing(true, f.Data))
+		}
 		if match(frame) {
 			return
 		}

@@ -9,10 +9,10 @@ import (
 	"sync"
 )
 
-// Drainer is a listener whose HTTP/2 clients can leave before its server shuts down.
+// Drainer is a listener whose TLS clients can leave before its server shuts down.
 //
-// net/http sends a single GOAWAY, which refuses the requests that are in transit. Drain first sends the advance GOAWAY of RFC 9113, section
-// 6.8, which refuses none. The server's ConnContext must be WithConn.
+// net/http sends a single GOAWAY and closes idle connections, which refuses the requests that are in transit. Drain first sends the advance
+// GOAWAY of RFC 9113, section 6.8, or "Connection: close" with the next response of HTTP/1. The server's ConnContext must be WithConn.
 type Drainer struct {
 	net.Listener
 
@@ -23,12 +23,12 @@ type Drainer struct {
 	draining, dry, closed chan struct{}
 
 	mu sync.Mutex
-	// awaited has the connections without a request so far, and those that get the advance GOAWAY.
+	// awaited has the connections without a request so far, and the wanted ones.
 	awaited map[*drainConn]struct{}
 }
 
-// NewDrainer returns a Drainer for the listener that secure makes of raw. wanted decides by a connection's first request whether it gets
-// the advance GOAWAY.
+// NewDrainer returns a Drainer for the listener that secure makes of raw. wanted decides by a connection's first request whether Drain
+// waits for it.
 func NewDrainer(raw net.Listener, secure func(net.Listener) net.Listener, wanted func(*http.Request) bool) *Drainer {
 	d := &Drainer{
 		Listener: secure(raw), raw: raw, wanted: wanted, awaited: map[*drainConn]struct{}{},
@@ -51,7 +51,7 @@ func (d *Drainer) Accept() (net.Conn, error) {
 	if !ok {
 		return c, err
 	}
-	conn := &drainConn{Conn: secured, owner: d, classified: make(chan struct{}), released: make(chan struct{})}
+	conn := newDrainConn(secured, d)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.awaited[conn] = struct{}{}
@@ -72,12 +72,16 @@ func (d *Drainer) Handler(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connKey{}).(*drainConn); ok {
 			c.first.Do(func() {
-				if r.ProtoMajor == 2 && d.wanted(r) {
-					close(c.classified)
-				} else {
+				switch {
+				case !d.wanted(r):
 					c.release()
+				case r.ProtoMajor == 2:
+					close(c.multiplexed)
 				}
 			})
+			if r.ProtoMajor == 1 && isClosed(d.draining) {
+				w.Header().Set("Connection", "close")
+			}
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -101,7 +105,7 @@ func (d *Drainer) Drain(ctx context.Context) {
 	}
 }
 
-// announce sends the advance GOAWAY on each awaited connection as soon as it is wanted, and returns these connections.
+// announce sends the advance GOAWAY on each awaited connection as soon as it is known to need one, and returns them all.
 func (d *Drainer) announce(ctx context.Context) (all []*drainConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -109,7 +113,7 @@ func (d *Drainer) announce(ctx context.Context) (all []*drainConn) {
 		all = append(all, c)
 		go func() { // a blocked write returns when the server closes the connection
 			select {
-			case <-c.classified:
+			case <-c.multiplexed:
 				c.goAway()
 			case <-c.released:
 			case <-ctx.Done():
@@ -125,63 +129,5 @@ func isClosed(c <-chan struct{}) bool {
 		return true
 	default:
 		return false
-	}
-}
-
-// drainConn is a TLS connection that can insert a GOAWAY between its server's frames.
-type drainConn struct {
-	*tls.Conn
-
-	owner *Drainer
-	first sync.Once
-	// classified is closed once the connection is wanted, and released once Drain no longer waits for it.
-	classified, released chan struct{}
-
-	writing sync.Mutex
-	// frames is meaningful only for HTTP/2. due means that the advance GOAWAY is to be sent.
-	frames frameScanner
-	due    bool
-}
-
-func (c *drainConn) release() {
-	c.owner.mu.Lock()
-	defer c.owner.mu.Unlock()
-	if _, ok := c.owner.awaited[c]; ok {
-		delete(c.owner.awaited, c)
-		close(c.released)
-	}
-}
-
-// Close closes the connection.
-func (c *drainConn) Close() error {
-	defer c.release()
-	return c.Conn.Close()
-}
-
-// Write writes the server's data, and then the advance GOAWAY if that had to wait for the end of a frame.
-func (c *drainConn) Write(p []byte) (int, error) {
-	if isClosed(c.released) {
-		return c.Conn.Write(p)
-	}
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	n, err := c.Conn.Write(p)
-	c.frames.scan(p[:n])
-	c.sendIfDue()
-	return n, err
-}
-
-func (c *drainConn) goAway() {
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	c.due = true
-	c.sendIfDue()
-}
-
-// sendIfDue requires writing. It sends nothing after another GOAWAY, because the last stream ID must not increase.
-func (c *drainConn) sendIfDue() {
-	if c.due && c.frames.between() && !c.frames.sawGoAway {
-		_, _ = c.Conn.Write([]byte(advanceGoAway)) // the server's next read or write fails too
-		c.frames.sawGoAway = true
 	}
 }

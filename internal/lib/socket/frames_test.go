@@ -25,6 +25,8 @@ func FuzzFrameScanner(f *testing.F) {
 				)
 			},
 			func() error { return framer.WriteData(1, true, payload) },
+			func() error { return framer.WritePing(false, [8]byte{}) },
+			func() error { return framer.WritePing(true, [8]byte{}) },
 			func() error { return framer.WriteGoAway(1, http2.ErrCodeNo, nil) },
 		} {
 			if err := write(); err != nil {
@@ -36,7 +38,7 @@ func FuzzFrameScanner(f *testing.F) {
 		for at, all := 0, out.Bytes(); at < len(all); {
 			end := min(at+1+int(step), len(all))
 			s.scan(all[at:end])
-			if at = end; s.between() != gaps[at] || s.sawGoAway != (len(all)-at <= 8) {
+			if at = end; s.between() != gaps[at] || s.sawGoAway != (len(all)-at <= 8) || s.sawPingAck != (len(all)-at <= len(advanceGoAway)+8) {
 				t.Fatalf("after %d of %d bytes: %+v", at, len(all), s)
 			}
 		}
