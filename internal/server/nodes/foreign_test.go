@@ -24,7 +24,7 @@ func TestEndedForeignSandboxIsNoWarning(t *testing.T) {
 			}
 			synctest.Wait()
 			var log bytes.Buffer
-			c.Server.Cluster.Log = slog.New(slog.NewTextHandler(&log, nil))
+			c.Cluster.Log = slog.New(slog.NewTextHandler(&log, nil))
 			box := c.Node.Sandbox(own.ID)
 			box.Id, box.State = "izzzzzzaaaaaaaaaaaaa", state
 			if err := c.ReportChanges(t, c.Node, []*nodev1.Change{{Sequence: math.MaxInt32, Type: "updated", Sandbox: box}}); err != nil {
