@@ -72,7 +72,7 @@ func (s suite) still(b *testing.B) {
 			return false
 		}
 		same++
-		return same >= 25 // half a second
+		return same >= 25
 	})
 }
 
@@ -158,7 +158,7 @@ func (v visitor) ask(ctx context.Context, path string) (time.Duration, error) {
 }
 
 // resume measures the first request to an idle, paused sandbox: on the server's node through its own proxy, and on a remote node through
-// the separate proxy. It first waits for the checkpoint's replica, which normally exists soon after a pause.
+// the separate proxy.
 func (s suite) resume(b *testing.B) {
 	const count = 20
 	for _, way := range []struct {
@@ -170,14 +170,13 @@ func (s suite) resume(b *testing.B) {
 		v := visit(way.proxy, box.ID, agentPort)
 		v.token = box.AccessToken
 		var took samples
-		for i := range count {
+		for range count {
 			if _, err := v.ask(b.Context(), "/envs"); err != nil {
 				b.Fatal(err)
 			}
 			if _, err := s.Client().PauseSandbox(b.Context(), box.ID, ""); err != nil {
 				b.Fatal(err)
 			}
-			s.copied(box.ID, i+1)
 			s.still(b)
 			d, err := v.ask(b.Context(), "/envs")
 			if err != nil {
@@ -189,14 +188,6 @@ func (s suite) resume(b *testing.B) {
 		s.end(b, box.ID)
 		took.report(b, way.name)
 	}
-}
-
-// copied waits until a sandbox has been replicated the given number of times.
-func (s suite) copied(id string, times int) {
-	s.Wait("a copy", func(ctx context.Context) bool {
-		events, err := s.Client().ListEvents(ctx, client.ListEventsOptions{SandboxID: id, Type: "replicated"})
-		return err == nil && len(events) >= times
-	})
 }
 
 // move measures a client's worst latency while its sandbox migrates between nodes. The sandbox has a large heap and no other load.
