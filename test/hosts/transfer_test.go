@@ -97,11 +97,14 @@ func transferMoves(t *testing.T) {
 		t.Fatalf("the move sent %d bytes", n)
 	}
 
-	c.Wait("the source to finish its cleanup", func(ctx context.Context) bool {
-		before := freeIn(t, first.DataDir())
-		pause(ctx, 2*time.Second)
-		return freeIn(t, first.DataDir())>>20 == before>>20
-	})
+	awaitCleanup := func(m *harness.Machine) {
+		c.Wait(m.Name+" to finish its cleanup", func(ctx context.Context) bool {
+			before := freeIn(t, m.DataDir())
+			pause(ctx, 2*time.Second)
+			return freeIn(t, m.DataDir())>>20 == before>>20
+		})
+	}
+	awaitCleanup(first)
 	if err := first.FillExcept(files * 3 / 4); err != nil {
 		t.Fatal(err)
 	}
@@ -113,6 +116,7 @@ func transferMoves(t *testing.T) {
 	mustRun(t, c.Server, "node", "uncordon", second.Name)
 
 	mustRun(t, c.Server, "sandbox", "pause", id)
+	awaitCleanup(second)
 	if err := errors.Join(first.Free(), second.Fill()); err != nil {
 		t.Fatal(err)
 	}
