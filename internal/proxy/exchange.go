@@ -55,16 +55,26 @@ func (ex *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	for {
 		res, wrote, err := ex.send(r)
-		if err == nil || !ex.retry(r, wrote, err) {
-			return res, err
+		if err == nil {
+			wrote, err = true, ex.forwarder.readAhead(r.Context(), ex.dest, res, ex.resendable(r, true))
+		}
+		if err == nil {
+			return res, nil
+		}
+		if !ex.retry(r, wrote, err) {
+			return nil, err
 		}
 	}
 }
 
+// resendable reports whether r can safely be sent again.
+func (ex *exchange) resendable(r *http.Request, wrote bool) bool {
+	return resendable(r.Method, wrote, ex.command == nil && ex.upload != nil && ex.upload.begun())
+}
+
 // retry reports whether to resend r after err, and prepares the exchange for that.
 func (ex *exchange) retry(r *http.Request, wrote bool, err error) bool {
-	begun := ex.command == nil && ex.upload != nil && ex.upload.begun()
-	dest, again, fail := ex.forwarder.retry(r.Context(), ex.dest, ex.failedAttempt(r.Context(), err), resendable(r.Method, wrote, begun))
+	dest, again, fail := ex.forwarder.retry(r.Context(), ex.dest, ex.failedAttempt(r.Context(), err), ex.resendable(r, wrote))
 	var to conns
 	if again {
 		to, fail = ex.forwarder.guests.move(dest, ex)

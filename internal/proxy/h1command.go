@@ -66,6 +66,9 @@ func (t *transit) exchangeCommand(ctx context.Context) error {
 	if t.wrote = !isUnsent(err); err != nil {
 		return err
 	}
+	if err := t.proxy.forwarder.readAhead(ctx, t.dest, res, resendable(r.Method, true, false)); err != nil {
+		return err
+	}
 	defer func() { _ = res.Body.Close() }()
 	conn.open(res)
 	return t.relay(ctx)

@@ -56,6 +56,9 @@ func (t *transit) relay(ctx context.Context) error {
 		case t.head.Status == http.StatusUnauthorized && t.dest.tokenless:
 			return errTokenMissing
 		case t.head.Status >= http.StatusOK:
+			if err := t.readAhead(ctx); err != nil {
+				return err
+			}
 			return t.forwardResponse(ctx)
 		}
 		if t.interim += n; t.interim > maxGuestHeaderBytes {

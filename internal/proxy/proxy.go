@@ -6,7 +6,7 @@
 // lifecycle decisions, stores no records, and trusts neither guests nor clients.
 //
 // A request waits for a sandbox that is about to run (wait.go). If the sandbox pauses or moves during a request, the request is retried
-// when that is safe (retry.go). A command's stream continues on a new connection (command.go).
+// when that is safe (retry.go, readahead.go). A command's stream continues on a new connection (command.go).
 //
 // Everything is safe for concurrent use. guests.mu, holders.mu, exchange.mu, pool.mu, watch.mu and transit.mu are leaf locks, and none is held during
 // blocking I/O. Goroutines belong to Serve (the server's, and one per fast-path client), to http.Transport (two per open guest connection)
