@@ -16,8 +16,8 @@ import (
 func Run(t *testing.T, c *Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- c.Run(ctx) }()
+	done, run := make(chan error, 1), c.Run // Restart replaces the server
+	go func() { done <- run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
