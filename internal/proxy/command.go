@@ -40,6 +40,8 @@ type command struct {
 	forwarder *forwarder
 	owner     openRequest
 	dest      destination
+	// cutBy returns why the owner was aborted, or nil.
+	cutBy func() error
 
 	mu        sync.Mutex
 	transport *http.Transport
@@ -62,6 +64,9 @@ func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
 // lostWithNode returns the message that ends a stream whose sandbox is lost, or nil if it is not.
 func (c *command) lostWithNode(ctx context.Context) []byte {
 	route, err := c.forwarder.router.Route(ctx, c.dest.id)
+	if cut := c.cutBy(); errors.Is(cut, errNodeDown) {
+		route, err = c.forwarder.finalRoute(context.WithoutCancel(ctx), c.dest, cut), nil
+	}
 	if err != nil || route.State != types.StateLost {
 		return nil
 	}

@@ -208,12 +208,26 @@ func TestWhatEndsACommandStream(t *testing.T) {
 }
 
 func TestStreamOfALostSandboxEndsWithItsCause(t *testing.T) {
-	r := newRig(t, nil)
-	r.serveAgent(t)
-	s := startCommand(t, r.processes(t, "SDK"), "sleep 600")
-	r.endWith(testID, types.Route{State: types.StateLost, Reason: "its node has not responded"})
-	if s.rest(); connect.CodeOf(s.Err()) != connect.CodeUnavailable || !strings.Contains(s.Err().Error(), "its node has not responded") {
-		t.Errorf("got %v", s.Err())
+	lost := types.Route{ID: testID, Node: "aaaaaa", State: types.StateLost, Reason: "its node has not responded"}
+	tests := map[string]struct {
+		lose func(*rig)
+		want string
+	}{
+		"connection breaks": {func(r *rig) { r.endWith(testID, lost) }, lost.Reason},
+		"route changes":     {func(r *rig) { r.set(testID, lost); r.proxy.Changed(lost) }, lost.Reason},
+		"node before route": {func(r *rig) { r.proxy.NodeDown(lost.Node) }, "its node is not responding"},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			r.set(testID, types.Route{Node: lost.Node, State: types.StateRunning, Generation: 1})
+			r.serveAgent(t)
+			s := startCommand(t, r.processes(t, "SDK"), "sleep 600")
+			tt.lose(r)
+			if s.rest(); connect.CodeOf(s.Err()) != connect.CodeUnavailable || !strings.Contains(s.Err().Error(), tt.want) {
+				t.Errorf("got %v", s.Err())
+			}
+		})
 	}
 }
 

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -52,6 +53,12 @@ func (p *smallBuffers) Put(b []byte) { p.pool.Put((*[streamBufferSize]byte)(b)) 
 
 // errSandboxEnded means that a sandbox stopped while a request to it was in flight.
 var errSandboxEnded = errors.New("the sandbox ended")
+
+// errNodeDown is errSandboxEnded for a node that is down. The server reports that before it marks the node's sandboxes as lost.
+var errNodeDown = fmt.Errorf("%w with its node", errSandboxEnded)
+
+// nodeDownReason explains errNodeDown until the sandbox's route does.
+const nodeDownReason = "its node is not responding"
 
 // guestConn is a connection to a guest. If it breaks, it notifies the request that is using it. The error also shows whether the node
 // closed the connection, which means that the sandbox has stopped.

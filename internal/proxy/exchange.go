@@ -97,7 +97,7 @@ func (ex *exchange) failedAttempt(ctx context.Context, err error) failedAttempt 
 // send sends r to its guest and waits for the response headers. wrote reports whether the guest may have received any of it.
 func (ex *exchange) send(r *http.Request) (res *http.Response, wrote bool, err error) {
 	if ex.command != nil {
-		c := &command{forwarder: ex.forwarder, owner: ex, dest: ex.dest, transport: ex.transport}
+		c := &command{forwarder: ex.forwarder, owner: ex, dest: ex.dest, cutBy: func() error { return context.Cause(r.Context()) }, transport: ex.transport}
 		res, err = c.send(r, ex.command)
 		return res, !isUnsent(err), err
 	}

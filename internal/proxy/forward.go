@@ -233,7 +233,7 @@ func (f *forwarder) diagnose(ctx context.Context, dest destination, u failedAtte
 	case t.isFollowUp() && !u.clientLeft:
 		return unreachable(t, err) // the route decides on the next one
 	case errors.Is(u.cut, errSandboxEnded):
-		return f.sandboxEnded(ctx, dest, err)
+		return f.sandboxEnded(ctx, dest, u)
 	case errors.As(err, &dial) && (errors.Is(err, errdefs.ErrNotFound) || errors.Is(err, errdefs.ErrConflict)):
 		return f.nodeLacks(ctx, dest, err)
 	case errors.As(err, &dial):
@@ -241,7 +241,7 @@ func (f *forwarder) diagnose(ctx context.Context, dest destination, u failedAtte
 	case u.clientLeft:
 		return clientGone(t, err)
 	case errors.Is(err, errSandboxEnded), errors.Is(u.broken, errSandboxEnded), f.hasEnded(ctx, dest):
-		return f.sandboxEnded(ctx, dest, err)
+		return f.sandboxEnded(ctx, dest, u)
 	}
 	return &failure{
 		status: http.StatusBadGateway, cause: causeGuest, id: t.id, port: t.port, title: "No Response",
@@ -283,11 +283,11 @@ func (f *forwarder) nodeLacks(ctx context.Context, dest destination, err error) 
 }
 
 // sandboxEnded returns the failure for a request whose sandbox stopped while it was in flight.
-func (f *forwarder) sandboxEnded(ctx context.Context, dest destination, err error) *failure {
-	route, _ := f.awaitStop(ctx, dest)
+func (f *forwarder) sandboxEnded(ctx context.Context, dest destination, u failedAttempt) *failure {
+	route := f.finalRoute(ctx, dest, u.cut)
 	fail := &failure{
 		status: http.StatusBadGateway, cause: causeEnded, id: dest.id, port: dest.port, title: "Sandbox Ended",
-		message: notFoundSince("it ended while the request was open", route.Reason), err: err,
+		message: notFoundSince("it ended while the request was open", route.Reason), err: u.err,
 	}
 	switch route.State { //nolint:exhaustive // all other states are final or unknown
 	case types.StatePausing, types.StatePaused, types.StateResuming:
@@ -295,6 +295,15 @@ func (f *forwarder) sandboxEnded(ctx context.Context, dest destination, err erro
 	default:
 	}
 	return fail
+}
+
+// finalRoute returns the route that explains the end of a request. cut is why the request was aborted, or nil.
+func (f *forwarder) finalRoute(ctx context.Context, dest destination, cut error) types.Route {
+	route, stopped := f.awaitStop(ctx, dest)
+	if !stopped && errors.Is(cut, errNodeDown) {
+		return types.Route{State: types.StateLost, Reason: nodeDownReason}
+	}
+	return route
 }
 
 // awaitStop waits briefly for a route that shows why the sandbox no longer runs. It returns false if none arrives.

@@ -194,7 +194,7 @@ func (g *guests) nodeDown(node types.NodeID) {
 	}
 	g.mu.Unlock()
 	for _, gu := range affected {
-		gu.cut(errSandboxEnded)
+		gu.cut(errNodeDown)
 	}
 }
 

@@ -61,7 +61,7 @@ func (t *transit) exchangeCommand(ctx context.Context) error {
 	if err := t.hold(&backend{Conn: conn}); err != nil {
 		return err
 	}
-	c := &command{forwarder: t.proxy.forwarder, owner: t, dest: t.dest, transport: t.conns.transport}
+	c := &command{forwarder: t.proxy.forwarder, owner: t, dest: t.dest, cutBy: t.cutBy, transport: t.conns.transport}
 	res, err := c.send(r.WithContext(ctx), body)
 	if t.wrote = !isUnsent(err); err != nil {
 		return err

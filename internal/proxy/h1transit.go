@@ -286,17 +286,16 @@ func (t *transit) cut(why error) {
 	}
 }
 
-func (t *transit) isCut() bool {
+// cutBy returns why the request was aborted, or nil.
+func (t *transit) cutBy() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.why != nil
+	return t.why
 }
 
-func (t *transit) left() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return errors.Is(t.why, errClientLeft)
-}
+func (t *transit) isCut() bool { return t.cutBy() != nil }
+
+func (t *transit) left() bool { return errors.Is(t.cutBy(), errClientLeft) }
 
 // finish gives the client's buffer and connection back to its goroutine.
 func (t *transit) finish() {

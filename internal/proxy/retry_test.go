@@ -184,6 +184,21 @@ func TestLostSandboxAbortsRequests(t *testing.T) {
 	}
 }
 
+// TestNodeIsDownBeforeItsSandboxesAreLost covers the order in which the server reports the two.
+func TestNodeIsDownBeforeItsSandboxesAreLost(t *testing.T) {
+	r := newRig(t, nil)
+	r.set(testID, types.Route{Node: "aaaaaa", State: types.StateRunning, Generation: 1})
+	entered := make(chan struct{}, 1)
+	r.listen(t, testID, 8000, hangingHandler(entered))
+	out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
+	<-entered
+	r.proxy.NodeDown("aaaaaa")
+	want := wireFailure{string(testID), "The sandbox was not found: it ended while the request was open: its node is not responding", 0, http.StatusBadGateway}
+	if diff := cmp.Diff(want, failureOf(t, (<-out).body)); diff != "" {
+		t.Error(diff)
+	}
+}
+
 // TestActivities checks the reported sandbox activity.
 func TestActivities(t *testing.T) {
 	r := newRig(t, nil)

@@ -161,6 +161,11 @@ func (w *waits) unserved(ctx context.Context, dest destination, err error) *fail
 		if err != nil {
 			return unrouted(ctx, t, err)
 		}
+		if errors.Is(cause, errNodeDown) && !route.State.Ended() && route.State != types.StatePaused {
+			fail := unreachable(t, cause)
+			fail.message = "The sandbox cannot be reached: " + nodeDownReason
+			return fail
+		}
 		if fail := notServing(t, route); fail != nil {
 			return fail
 		}

@@ -77,6 +77,18 @@ func TestWaitFailsIfSandboxDoesNotRun(t *testing.T) {
 	}
 }
 
+func TestWaitFailsIfNodeIsDown(t *testing.T) {
+	r := newRig(t, nil)
+	r.set(testID, types.Route{Node: "aaaaaa", State: types.StatePausing, Generation: 2})
+	out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
+	r.awaitWaiting(t, 1)
+	r.proxy.NodeDown("aaaaaa")
+	want := wireFailure{string(testID), "The sandbox cannot be reached: its node is not responding", 0, http.StatusServiceUnavailable}
+	if diff := cmp.Diff(want, failureOf(t, (<-out).body)); diff != "" {
+		t.Error(diff)
+	}
+}
+
 // TestWaitShutdown checks that a waiting request does not delay shutdown.
 func TestWaitShutdown(t *testing.T) {
 	r := newRig(t, nil)

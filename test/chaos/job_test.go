@@ -66,8 +66,8 @@ func (j *job) round() []maintenance {
 	}
 }
 
-// lostNode matches the errors that name the node. The SDK has its own texts for the API's status 404, and for a download that breaks off.
-var lostNode = regexp.MustCompile(`(?i)node \S+ (has not responded|is unreachable|is down)|^SandboxNotFoundError: (paused )?sandbox \w+ not found$|^SandboxNotRunningError: terminated:`)
+// lostNode matches the errors that blame the node. The SDK has its own texts for the API's status 404, and for a download that breaks off.
+var lostNode = regexp.MustCompile(`(?i)node (\S+ )?(has not responded|is not responding|is not connected|is unreachable|is down)|^SandboxNotFoundError: (paused )?sandbox \w+ not found$|^SandboxNotRunningError: terminated:`)
 
 // TestJobWithPowerLoss cuts the power of a node in the middle of a job, and boots it again near the end.
 func TestJobWithPowerLoss(t *testing.T) {
