@@ -117,10 +117,12 @@ func (s *session) serveSFTP() int {
 	return 0
 }
 
-// finish sends the output, then the exit code, and then closes the channel. Clients lose the code in any other order.
+// finish sends the output, the exit code and EOF, and then closes the channel. Clients lose the code in any other order: with ControlMaster,
+// OpenSSH closes the channel at EOF, and the SSH library confirms that at once.
 func (s *session) finish() {
 	code := s.wait()
 	_, _ = s.channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(code)})) //nolint:gosec // 0 to 255
+	_ = s.channel.CloseWrite()
 	_ = s.channel.Close()
 }
 

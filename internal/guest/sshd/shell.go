@@ -81,7 +81,6 @@ func (s *session) startWithPipes(cmd *exec.Cmd) (wait func() int, err error) {
 		output.Go(func() { _, _ = io.Copy(s.channel.Stderr(), stderr) })
 		_, _ = io.Copy(s.channel, stdout)
 		output.Wait()
-		_ = s.channel.CloseWrite()
 		return awaitExit(cmd)
 	}, nil
 }

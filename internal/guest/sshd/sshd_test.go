@@ -73,6 +73,20 @@ func TestOnlyTheSecretIsServed(t *testing.T) {
 	}
 }
 
+// With ControlMaster, OpenSSH closes a channel at the end of its output, if its input has ended too.
+func TestExitCodePrecedesTheEndOfOutput(t *testing.T) {
+	channel, requests, err := logIn(t, startServer(t)("right")).OpenChannel("session", nil)
+	must(t, err)
+	_, err = channel.SendRequest("exec", true, ssh.Marshal(struct{ Command string }{"exec >&- 2>&-; sleep 0.2; exit 3"}))
+	must(t, err)
+	_, err = io.ReadAll(channel)
+	must(t, err)
+	_ = channel.Close() // the server may have closed it
+	if r := <-requests; r == nil || r.Type != "exit-status" || r.Payload[3] != 3 {
+		t.Errorf("got %+v, want the exit status 3", r)
+	}
+}
+
 func TestEveryExitCodeFollowsItsOutput(t *testing.T) {
 	c := logIn(t, startServer(t)("right"))
 	for code := range 256 {

@@ -127,6 +127,7 @@ func (w workstation) forwards(t *testing.T) {
 	} {
 		w.run(t, "set -o pipefail; "+client+" <~/data | cmp - ~/data")
 	}
+	w.want(t, `echo in | ssh -S master $BOX 'exec >/dev/null 2>&1; cat; sleep 0.3; exit 3' || echo $?`, "3")
 	w.fails(t, `peer call tcp localhost:49983 127.0.0.1:7002`, "socks connect")
 	j.await(t, "only through the proxy")
 	w.want(t, `port=$(ssh -S master -O forward -R 0:127.0.0.1:7000 $BOX); echo hello | ssh -S master $BOX peer call tcp 127.0.0.1:$port`, "hello")

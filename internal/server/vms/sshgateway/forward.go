@@ -66,8 +66,9 @@ func forwardChannel(request ssh.NewChannel, to ssh.Conn) {
 	}
 	j := &channelPair{here: here, there: there}
 	var all sync.WaitGroup
-	all.Go(func() { j.forwardInput(ours, request.ChannelType() != "session") })
-	all.Go(func() { j.forwardOutput(theirs) })
+	session := request.ChannelType() == "session"
+	all.Go(func() { j.forwardInput(ours, !session) })
+	all.Go(func() { j.forwardOutput(theirs, session) })
 	all.Wait()
 }
 
@@ -81,7 +82,12 @@ type channelPair struct {
 // forwardInput forwards the opener's requests and data. Data waits until the process has started, because a server would drop it.
 func (j *channelPair) forwardInput(requests <-chan *ssh.Request, started bool) {
 	var data sync.WaitGroup
-	start := func() { data.Go(func() { copyChannel(j.there, j.here) }) }
+	start := func() {
+		data.Go(func() {
+			copyChannel(j.there, j.here)
+			_ = j.there.CloseWrite() // may already be closed
+		})
+	}
 	if started {
 		start()
 	}
@@ -98,15 +104,26 @@ func (j *channelPair) forwardInput(requests <-chan *ssh.Request, started bool) {
 	_ = j.there.Close() // may already be closed
 }
 
-// forwardOutput forwards the target's data and requests, including the exit status.
-func (j *channelPair) forwardOutput(requests <-chan *ssh.Request) {
+// forwardOutput forwards the target's data and requests. A session's EOF waits for its exit status: with ControlMaster, OpenSSH closes
+// the channel at EOF, and the SSH library confirms that at once.
+func (j *channelPair) forwardOutput(requests <-chan *ssh.Request, session bool) {
+	exited := make(chan struct{})
+	exit := sync.OnceFunc(func() { close(exited) })
 	var data sync.WaitGroup
-	data.Go(func() { copyChannel(j.here, j.there) })
+	data.Go(func() {
+		if copyChannel(j.here, j.there); session {
+			<-exited
+		}
+		_ = j.here.CloseWrite() // may already be closed
+	})
 	for r := range requests {
 		j.replying.Lock()
 		j.replying.Unlock() //nolint:staticcheck // waits for a pending reply
-		forwardChannelRequest(r, j.here)
+		if forwardChannelRequest(r, j.here); r.Type == "exit-status" || r.Type == "exit-signal" {
+			exit()
+		}
 	}
+	exit()
 	data.Wait()
 	_ = j.here.Close() // may already be closed
 }
@@ -117,7 +134,6 @@ func copyChannel(to, from ssh.Channel) {
 	errs.Go(func() { _, _ = io.Copy(to.Stderr(), from.Stderr()) }) // either side may disconnect
 	_, _ = io.Copy(to, from)                                       // as above
 	errs.Wait()
-	_ = to.CloseWrite() // as above
 }
 
 func forwardChannelRequest(r *ssh.Request, to ssh.Channel) {

@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeVM is a fake VM with an SSH server. It runs "cat", "fail" and "stay", and its ports respond with their names.
+// fakeVM is a fake VM with an SSH server. It runs "cat", "fail", "linger" and "stay", and its ports respond with their names.
 type fakeVM struct {
 	t    *testing.T
 	off  error
@@ -123,6 +123,10 @@ func runFakeCommand(c ssh.Channel, reqs <-chan *ssh.Request) {
 		case "fail":
 			_, _ = io.WriteString(c.Stderr(), "it failed")
 			status = 7
+		case "linger": // as OpenSSH does for a command that closes its output
+			_ = c.CloseWrite()
+			<-time.After(200 * time.Millisecond)
+			status = 3
 		default:
 			_, _ = io.WriteString(c, command)
 			continue
@@ -168,6 +172,28 @@ func serve(t *testing.T, h *fakeVM) func(user, password string) (*ssh.Client, er
 			t.Cleanup(func() { _ = c.Close() })
 		}
 		return c, err
+	}
+}
+
+// With ControlMaster, OpenSSH closes a channel at the end of its output, if its input has ended too.
+func TestExitStatusPrecedesTheEndOfOutput(t *testing.T) {
+	c, err := serve(t, &fakeVM{})("good", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	channel, requests, err := c.OpenChannel("session", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := channel.SendRequest("exec", true, ssh.Marshal(struct{ Command string }{"linger"})); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(channel); err != nil {
+		t.Fatal(err)
+	}
+	_ = channel.Close() // the gateway may have closed it
+	if r := <-requests; r == nil || r.Type != "exit-status" || r.Payload[3] != 3 {
+		t.Errorf("got %+v, want the exit status 3", r)
 	}
 }
 
