@@ -32,7 +32,7 @@ test('concurrent trials build their tasks and run them', async (t) => {
       await s.updateNetwork({ allowInternetAccess: false })
       await assert.rejects(run(download), { exitCode: 100 })
 
-      await s.files.write('compose.yaml', compose)
+      await s.files.write('compose.yaml', compose, { user: 'root' })
       await run('echo $TASK >/answer; tar -cC / answer bin/busybox | docker import - tiny')
       assert.equal(await run('timeout 200 docker-compose run -T check'), task)
     })
