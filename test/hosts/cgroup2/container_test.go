@@ -20,7 +20,9 @@ func TestContainersOnV2(t *testing.T) { runContainerTests(t, "", "-test.skip=^Te
 func TestContainersUnderAppArmor(t *testing.T) {
 	const setup = `mount -t securityfs none /sys/kernel/security
 echo 'profile host /{probe,guest} {}' | apparmor_parser --replace --skip-cache
-if /guest exit 0; then echo the profile has no effect; exit 1; fi`
+/guest sleep >/dev/null 2>&1 &
+for i in $(seq 100); do if grep -q '^host (enforce)' /proc/$!/attr/current; then exit; fi; sleep 0.1; done
+echo the profile does not attach outside a guest; exit 1`
 	runContainerTests(t, setup, "-test.run=^Test(Denials|RootCanAdminister|MountPaths|SetAddress|UnmountFindsAMovedMount)$", "apparmor")
 }
 
