@@ -39,7 +39,6 @@ func (m *manual) envFiles(t *testing.T) {
 		server.await("cloister node ls", h.Name+`\s+ready`)
 	}
 
-	m.firewall(t, node)
 	for _, command := range []string{"doctor", "status", "events", "logs", "smoke"} {
 		m.find(t, "troubleshoot", "cloister "+command).rest(server)
 	}
@@ -48,6 +47,7 @@ func (m *manual) envFiles(t *testing.T) {
 		m.find(t, "update-gvisor", "cloister "+command).rest(server)
 	}
 	m.monitor(t, server, node)
+	m.firewall(t, node) // last, because smoke reports its problem until the node's next check
 }
 
 // firewall closes a host's forward chain, and opens it with the commands that doctor prints.
