@@ -180,7 +180,7 @@ func joinCurrent(t *testing.T, c *harness.Cluster, name, role string) *harness.M
 // upgradedCluster returns a server, two nodes and a proxy whose upgrade is not finished, so that older nodes can join.
 func upgradedCluster(t *testing.T, s harness.Shape) *harness.Cluster {
 	t.Helper()
-	s.Nodes, s.Program = 1, harness.Release(t, harness.Release04)
+	s.Nodes, s.Proxies, s.Program = 1, 0, harness.Release(t, harness.Release04)
 	c := harness.NewCluster(t, s)
 	upgradeHost(t, c, c.Server)
 	c.Nodes, c.Proxies = append(c.Nodes, joinCurrent(t, c, "node2", "node")), append(c.Proxies, joinCurrent(t, c, "proxy1", "proxy"))

@@ -114,6 +114,8 @@ func TestCheckDowngrade(t *testing.T) {
 	hasAll(t, out, code, 6, id+" accepts its first tokens again", id+" may be unreachable", id+" cannot move to another node", "snapshot default newer:default cannot start")
 	out, code = try(t, m, "upgrade", "--check-downgrade", "0.4")
 	hasOnlyImageLoss(t, out, code)
+	out, code = try(t, m, "upgrade", "--check-downgrade", "0.5")
+	hasAll(t, out, code, 0, "affects no object")
 	for _, release := range []string{"latest", ""} {
 		out, code = try(t, m, "upgrade", "--check-downgrade", release)
 		hasAll(t, out, code, 2, "must be 0.1")

@@ -156,7 +156,7 @@ func TestImageSetOnQEMU(t *testing.T) {
 	set.start(c, "sibling", "engine", "qemu")
 }
 
-// TestImageSetUpgrade builds siblings with the last release, in a mixed cluster, and after the upgrade is finished. It then damages one.
+// TestImageSetUpgrade builds siblings with 0.4, in a mixed cluster, and after the upgrade is finished. It then damages one.
 func TestImageSetUpgrade(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Disk: "8G", XFS: true, Program: harness.Release(t, harness.Release04)})
@@ -201,7 +201,7 @@ func TestImageSetUpgrade(t *testing.T) {
 	mustRun(t, server, "sandbox", "resume", paused)
 	set.check(c, paused, "old")
 	if err := addFile(t.Context(), c.Client(), "old", "child"); err != nil {
-		t.Errorf("build on an image of the last release: %v", err)
+		t.Errorf("build on an image of 0.4: %v", err)
 	}
 
 	dir := imageDir(t, c, node, "newest")

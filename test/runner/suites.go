@@ -273,6 +273,7 @@ func upgradeParts() []part {
 				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode", "TestRolloutSurvivesPowerLoss",
 				"TestOlderDataOpens", "TestOlderObjectsOpen", "TestCARotationWithOldestRelease", "TestClusterUpgradeHostByHost",
 				"TestReleasedSandboxesFollowNameServers", "TestHostDirectoriesWithLastRelease", "TestLeanBinaryStrandsNothing",
+				"TestImageSetUpgrade", "TestGrantsDuringAnUpgrade",
 			},
 		},
 	}

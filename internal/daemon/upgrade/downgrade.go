@@ -26,7 +26,7 @@ type Loss struct {
 	Effect  string `json:"effect"`
 }
 
-var earlierRelease = regexp.MustCompile(`^v?0\.([1-4])(\.\d+)?$`)
+var earlierRelease = regexp.MustCompile(`^v?0\.([1-5])(\.\d+)?$`)
 
 // downgrade collects the losses of a downgrade to the release 0.minor.
 type downgrade struct {
@@ -103,7 +103,7 @@ func (d *downgrade) add(since int, uses bool, l Loss) {
 func CheckDowngrade(ctx context.Context, cfg *config.Config, release string) ([]Loss, error) {
 	m := earlierRelease.FindStringSubmatch(release)
 	if m == nil {
-		return nil, errdefs.Invalidf("release %.40q: must be 0.1, 0.2, 0.3 or 0.4", release)
+		return nil, errdefs.Invalidf("release %.40q: must be 0.1, 0.2, 0.3, 0.4 or 0.5", release)
 	}
 	api := localAPI(cfg.DataDir)
 	defer api.Close()
