@@ -273,7 +273,8 @@ func (s *Server) loadCeilings(ctx context.Context, cfg *Config) (err error) {
 // loadRetention must follow loadRestore.
 func (s *Server) loadRetention(ctx context.Context, cfg *Config) (err error) {
 	s.Retention, err = retention.New(ctx, retention.Config{
-		Cluster: s.Cluster, Templates: s.Templates, Sandboxes: s.Sandboxes, Records: cfg.documents("template-uses"), Workshops: cfg.Workshops,
+		Cluster: s.Cluster, Templates: s.Templates, Sandboxes: s.Sandboxes, Workshops: cfg.Workshops,
+		Records: cfg.documents("template-uses"), OwnPeriods: cfg.documents("sandbox-retention"),
 	})
 	s.Templates.OnUse = s.Retention.Use
 	return err

@@ -105,7 +105,7 @@ func TestPortsClosed(t *testing.T) {
 	if len(made.TrafficAccessToken) < 64 {
 		t.Fatalf("%+v", made)
 	}
-	const network = `"network":{"allowPublicTraffic":false,"maskRequestHost":"localhost:${PORT}","httpsPorts":[443,8443]}`
+	const network = `"network":{"allowPublicTraffic":false,"maskRequestHost":"localhost:${PORT}","httpsPorts":[443,8443],"exposeLocalhostPorts":true}`
 	for _, step := range []string{"/v2/sandboxes/ID/connect", "/sandboxes/ID/pause", "/v2/sandboxes/ID/connect"} {
 		w := c.do("POST", strings.Replace(step, "ID", made.SandboxID, 1), "")
 		if strings.HasSuffix(step, "connect") && decode[answer](t, w) != made {

@@ -12,13 +12,13 @@ import (
 // The fields that E2B responses always have.
 const (
 	contractSandbox  = "sandboxID templateID clientID envdVersion envdAccessToken"
-	contractListed   = "sandboxID templateID clientID envdVersion startedAt endAt cpuCount memoryMB diskSizeMB state"
+	contractListed   = "sandboxID templateID clientID envdVersion startedAt endAt cpuCount memoryMB diskSizeMB state pausedRetentionSeconds expiresAt"
 	contractMetric   = "timestamp timestampUnix cpuCount cpuUsedPct memUsed memTotal memCache diskUsed diskTotal"
 	contractTemplate = "templateID buildID buildStatus buildCount aliases names cpuCount memoryMB diskSizeMB envdVersion public spawnCount " +
 		"createdAt updatedAt lastSpawnedAt createdBy"
 )
 
-// TestContract calls every operation of npm e2b 2.62.1. Each must respond with its required fields. ID, TEMPLATE and BUILD are
+// TestContract calls every operation of the SDKs. Each must respond with its required fields. ID, TEMPLATE and BUILD are
 // placeholders for existing resources.
 func TestContract(t *testing.T) {
 	_, c := newCaller(t)
@@ -40,6 +40,7 @@ func TestContract(t *testing.T) {
 		{"GET", "/sandboxes/ID/logs", "", 200, "logs logEntries"},
 		{"GET", "/sandboxes/ID/metrics", "", 200, contractMetric},
 		{"PUT", "/sandboxes/ID/network", `{}`, 204, ""},
+		{"PUT", "/sandboxes/ID/paused-retention", `{"pausedRetentionSeconds":null}`, 204, ""},
 		{"POST", "/sandboxes/ID/refreshes", `{"duration":60}`, 204, ""},
 		{"POST", "/sandboxes/ID/snapshots", `{"name":"saved","memory":false}`, 201, "snapshotID names"},
 		{"POST", "/sandboxes/ID/timeout", `{"timeout":600}`, 204, ""},
@@ -60,6 +61,7 @@ func TestContract(t *testing.T) {
 		{"GET", "/templates", "", 200, contractTemplate},
 		{"GET", "/templates/TEMPLATE", "", 200, contractTemplate + " builds"},
 		{"PATCH", "/templates/TEMPLATE", `{"public":true}`, 200, ""},
+		{"GET", "/templates/TEMPLATE/builds", "", 200, "buildID status createdAt updatedAt cpuCount memoryMB tags"},
 		{"GET", "/templates/TEMPLATE/builds/BUILD/logs", "", 200, "logs"},
 		{"GET", "/templates/TEMPLATE/builds/BUILD/status", "", 200, "templateID buildID status logs logEntries"},
 		{"GET", "/templates/TEMPLATE/files/abc", "", 201, "present"},
@@ -78,6 +80,7 @@ func TestContract(t *testing.T) {
 		{"POST", "/v2/sandboxes/ID/connect", "", 200, contractSandbox},
 		{"GET", "/v2/sandboxes/ID/logs", "", 200, "logs"},
 		{"GET", "/v2/templates", "", 200, contractTemplate},
+		{"GET", "/v2/templates/TEMPLATE", "", 200, contractTemplate + " isDefault defaultBuild"},
 		{"PATCH", "/v2/templates/TEMPLATE", `{"public":false}`, 200, "names"},
 		{"POST", "/v3/templates", `{"name":"mine"}`, 202, "templateID buildID names aliases tags public"},
 		{"POST", "/v2/templates/TEMPLATE/builds/BUILD", `{"fromImage":"a"}`, 409, ""}, // it has been built

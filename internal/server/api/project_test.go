@@ -93,6 +93,7 @@ var bodies = map[string]string{
 	"PATCH /v1/sandboxes/{id}":               `{"metadata":{"a":"b"}}`,
 	"PATCH /v1/sandboxes/{id}/egress":        `{}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{}`,
+	"PUT /sandboxes/{id}/paused-retention":   `{"pausedRetentionSeconds":3600}`,
 	"PUT /sandboxes/{id}/network":            `{}`,
 }
 

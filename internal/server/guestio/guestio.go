@@ -73,6 +73,27 @@ func (d *Connector) Open(ctx context.Context, id types.SandboxID, user string) (
 	return g, nil
 }
 
+// Ping checks that the agent of a running sandbox responds. Errors: ErrNotFound, ErrConflict if it is not running, ErrUnavailable.
+func (d *Connector) Ping(ctx context.Context, id types.SandboxID) error {
+	if d.dial == nil {
+		return errNoDialer()
+	}
+	g, err := d.connect(ctx, id, "")
+	if err != nil {
+		return err
+	}
+	defer g.Close()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, agentURL+"/health", http.NoBody)
+	if err != nil {
+		return err
+	}
+	resp, err := g.http.Do(req)
+	if err != nil {
+		return g.wrapError(err)
+	}
+	return resp.Body.Close()
+}
+
 func errNoDialer() error {
 	return errdefs.Unsupportedf("this server cannot connect to sandboxes; send the request to the cluster's server")
 }

@@ -64,12 +64,15 @@ func (m *Manager) save(ctx context.Context) error {
 }
 
 func (m *Manager) collect(ctx context.Context) error {
+	m.mu.Lock()
+	own := len(m.own) > 0
+	m.mu.Unlock()
 	switch cl := m.cfg.Cluster; {
-	case !cl.Defaults.HasRetention():
+	case !cl.Defaults.HasRetention() && !own:
 	case cl.Restoring.Load():
 		m.record(keyRestore, collectInterval)
 	case !cl.UsageIncomplete():
-		return errors.Join(m.collectTemplates(ctx), m.collectSandboxes(ctx))
+		return errors.Join(m.collectTemplates(ctx), m.collectSandboxes(ctx), m.forgetOwnPeriods(ctx))
 	}
 	return nil
 }
@@ -90,18 +93,24 @@ func (m *Manager) collectSandboxes(ctx context.Context) error {
 	for _, e := range m.cfg.Cluster.Index.Entries() {
 		if box := &e.Sandbox; isDue(m.SandboxDeleteAt(box), time.Now()) && m.cfg.Cluster.Nodes.IsReporting(box.NodeID) {
 			g.Go(func() error {
-				return unlessChanged(m.cfg.Sandboxes.KillUnchanged(ctx, box, "paused for longer than its project's retention period"))
+				reason := "paused for longer than its project's retention period"
+				if m.SandboxPeriod(box.ID) > 0 {
+					reason = "paused for longer than its retention period"
+				}
+				return unlessChanged(m.cfg.Sandboxes.KillUnchanged(ctx, box, reason))
 			})
 		}
 	}
 	return g.Wait()
 }
 
+func mayRun(e *cluster.Entry) bool { return !e.Sandbox.Gone() || cluster.IsLostWithNode(e) }
+
 // inUse returns the templates of the workshops, and of the sandboxes that can still run.
 func (m *Manager) inUse(ctx context.Context) (map[types.TemplateID]bool, error) {
 	busy := map[types.TemplateID]bool{}
 	for _, e := range m.cfg.Cluster.Index.Entries() {
-		if !e.Sandbox.State.Ended() || e.Sandbox.Recoverable() || cluster.IsLostWithNode(e) {
+		if mayRun(e) {
 			busy[e.Sandbox.TemplateID] = true
 		}
 	}

@@ -1,7 +1,7 @@
 // Package retention deletes the paused sandboxes, snapshots and templates that were unused for longer than their project's rules allow.
 //
-// It owns the times at which templates and snapshots were last used, and records them only in projects with a rule. A sandbox has the time
-// of its pause in its own record.
+// It owns the times at which templates and snapshots were last used, and records them only in projects with a rule. It also owns the periods
+// of single sandboxes. A sandbox has the time of its pause in its own record.
 //
 // A Manager is safe for concurrent use. Its mutex is last in the lock order, and is never held across a call.
 package retention
@@ -9,6 +9,7 @@ package retention
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -34,8 +35,8 @@ type Config struct {
 	Cluster   *cluster.Cluster
 	Templates *templates.Manager
 	Sandboxes *sandboxes.Manager
-	// Records is nil on a node, which has no rules.
-	Records cluster.Documents
+	// Records and OwnPeriods are nil on a node, which has no rules.
+	Records, OwnPeriods cluster.Documents
 	// Workshops may be nil.
 	Workshops interface{ Workshops() []types.Workshop }
 }
@@ -50,11 +51,12 @@ type Manager struct {
 	used, unsaved map[string]time.Time
 	// deleting is the template that can no longer be used.
 	deleting types.TemplateID
+	own      map[types.SandboxID]ownPeriod
 }
 
 // New loads the stored uses.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
-	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), used: map[string]time.Time{}, unsaved: map[string]time.Time{}}
+	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), used: map[string]time.Time{}, unsaved: map[string]time.Time{}, own: map[types.SandboxID]ownPeriod{}}
 	if cfg.Records == nil {
 		return m, nil
 	}
@@ -70,18 +72,33 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 	if cfg.Cluster.Restoring.Load() {
 		m.record(keyRestore, 0)
 	}
-	return m, nil
+	return m, m.loadOwnPeriods(ctx)
 }
 
 // SandboxDeleteAt returns when a sandbox is deleted unless it is resumed, or the zero time.
 func (m *Manager) SandboxDeleteAt(b *types.Sandbox) time.Time {
-	if b.State != types.StatePaused || b.Interrupted || b.Metadata[types.KeyWorkshop] != "" {
+	if b.State != types.StatePaused {
 		return time.Time{}
 	}
 	paused := m.cfg.Cluster.PausedAt(b)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.deleteAt(m.cfg.Cluster.Defaults.Of(b.Project).Retention.Paused, paused)
+	return m.sandboxDeleteAt(b, paused)
+}
+
+// sandboxDeleteAt returns the earlier of the dates from the project's rule and the sandbox's own period. It requires mu.
+func (m *Manager) sandboxDeleteAt(b *types.Sandbox, paused time.Time) time.Time {
+	if b.State != types.StatePaused || b.Interrupted || b.Metadata[types.KeyWorkshop] != "" {
+		return time.Time{}
+	}
+	at := m.deleteAt(m.cfg.Cluster.Defaults.Of(b.Project).Retention.Paused, paused)
+	if own := m.own[b.ID]; own.Period > 0 {
+		uses := append(m.commonUses(own.Period), own.Since, paused)
+		if ownAt := slices.MaxFunc(uses, time.Time.Compare).Add(own.Period).UTC(); at.IsZero() || ownAt.Before(at) {
+			return ownAt
+		}
+	}
+	return at
 }
 
 // TemplateDeleteAt returns when a template or snapshot is deleted unless it is used, or the zero time.
@@ -106,8 +123,12 @@ func (m *Manager) templateDeleteAt(t *types.Template) time.Time {
 
 // deleteAt requires mu.
 func (m *Manager) deleteAt(rule types.RetentionRule, uses ...time.Time) time.Time {
-	grace := m.cfg.Cluster.Started.Add(min(0, startGrace-rule.Duration()))
-	return rule.DeleteAt(append(uses, m.used[keyRestore], grace)...)
+	return rule.DeleteAt(append(uses, m.commonUses(rule.Duration())...)...)
+}
+
+// commonUses returns the times that count as a use of everything with the given period. It requires mu.
+func (m *Manager) commonUses(period time.Duration) []time.Time {
+	return []time.Time{m.used[keyRestore], m.cfg.Cluster.Started.Add(min(0, startGrace-period))}
 }
 
 func (m *Manager) ruleOf(t *types.Template) types.RetentionRule {

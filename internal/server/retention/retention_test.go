@@ -1,11 +1,13 @@
 package retention_test
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/projects"
@@ -174,5 +176,56 @@ func TestCheckForExistenceIsAUse(t *testing.T) {
 		_, err := f.Templates.GetUsable(f.t.Context(), "built")
 		f.check(err)
 		f.wantAfter(2, "built")
+	})
+}
+
+func (f *fixture) retainOwn(period time.Duration) {
+	f.t.Helper()
+	f.check(f.Retention.SetSandboxPeriod(f.t.Context(), f.box, period))
+}
+
+func TestOwnPeriodOfASandbox(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.wantAfter(90, "built", "saved", "paused")
+		f.retainOwn(time.Hour)
+		f.wantAfter(59, "built", "saved", "paused")
+		f.retainOwn(0)
+		f.wantAfter(120, "built", "saved", "paused")
+		f.retainOwn(time.Hour)
+		_, _, err := f.Sandboxes.Connect(f.t.Context(), f.box, sandboxes.ConnectRequest{Timeout: time.Hour})
+		f.check(err)
+		f.wantAfter(50, "built", "saved", "running")
+		servertest.MustPause(f.t, f.Cluster, f.box)
+		f.restart(0)
+		f.wantAfter(59, "built", "saved", "paused")
+		f.wantAfter(2, "built", "saved")
+		if left, _ := f.Records.Documents("sandbox-retention").List(f.t.Context()); len(left) > 0 {
+			f.t.Errorf("records remain: %q", left)
+		}
+	})
+}
+
+func TestTheEarlierOfBothPeriodsApplies(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.retain("2h")
+		for own, want := range map[time.Duration]time.Duration{time.Hour: time.Hour, 100 * 365 * 24 * time.Hour: 2 * time.Hour} {
+			f.retainOwn(own)
+			box, _ := f.Server.Cluster.Index.Get(f.box)
+			if left := time.Until(f.Retention.SandboxDeleteAt(&box)); left != want {
+				f.t.Errorf("with its own period of %v, the sandbox has %v left, want %v", own, left, want)
+			}
+		}
+	})
+}
+
+func TestAnEndedPeriodCannotBeExtended(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.retainOwn(time.Hour)
+		synctest.Wait()
+		f.stop() // so that the collector does not come first
+		servertest.Sleep(time.Hour)
+		if err := f.Retention.SetSandboxPeriod(f.t.Context(), f.box, 0); !errors.Is(err, errdefs.ErrConflict) {
+			f.t.Errorf("got %v, want a conflict", err)
+		}
 	})
 }

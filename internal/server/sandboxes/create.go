@@ -257,6 +257,10 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 	if err := cluster.CheckResources(want); err != nil {
 		return nil, err
 	}
+	if limit := cluster.OrElse(b.MaxResources, req.Resources); !req.Resources.Fits(limit) {
+		return nil, errdefs.Invalidf("the requested size exceeds the maxCpuCount or maxMemoryMB of template %q: request at most %d CPUs and %d MiB",
+			templates.NameFor(t, req.Template), cmp.Or(limit.MilliCPU, own.MilliCPU)/1000, cmp.Or(limit.MemoryBytes, own.MemoryBytes)>>20)
+	}
 	engine, err := c.engineOf(p, &t, &b, &req)
 	if err != nil {
 		return nil, err

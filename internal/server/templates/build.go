@@ -27,6 +27,8 @@ type BuildSpec struct {
 	Tags []string
 	// Resources is the size of its sandboxes. Zero fields inherit from the previous build, the base template or the default.
 	Resources types.Resources
+	// MaxResources limits the size that a create may request. A zero field sets no limit.
+	MaxResources types.Resources
 	// Engine runs its sandboxes. Empty leaves the template's setting unchanged.
 	Engine string
 	Recipe
@@ -141,6 +143,7 @@ func (c *Manager) AnnounceBuild(ctx context.Context, spec BuildSpec) (types.Temp
 	}
 	b := types.Build{
 		ID: NewBuildID(), State: types.BuildWaiting, Tags: tags, CreatedAt: time.Now().UTC(), Resources: spec.Resources, AddsTools: spec.addsTools,
+		MaxResources: spec.MaxResources,
 	}
 	for {
 		t, err := c.announce(ctx, name, b)

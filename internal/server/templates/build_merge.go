@@ -71,7 +71,8 @@ func (c *Manager) merge(ctx context.Context, next *task, key recipeKey) (types.T
 		i := slices.IndexFunc(t.Builds, func(b types.Build) bool {
 			started, same := twins[b.ID]
 			current := b.State == types.BuildBuilding || b.State == types.BuildReady && b.FinishedAt.After(own.CreatedAt)
-			return same && current && b.Resources == own.Resources && len(b.Merged) < maxMerged && (!forced || started.After(own.CreatedAt))
+			sized := b.Resources == own.Resources && b.MaxResources == own.MaxResources
+			return same && current && sized && len(b.Merged) < maxMerged && (!forced || started.After(own.CreatedAt))
 		})
 		if i < 0 || own.State != types.BuildWaiting {
 			return errNoTwin

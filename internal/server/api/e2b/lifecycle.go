@@ -1,7 +1,9 @@
 package e2b
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -20,7 +22,24 @@ func kind(memory *bool) types.CheckpointKind {
 }
 
 type pauseBody struct {
-	Memory *bool `json:"memory"`
+	Memory              *bool `json:"memory"`
+	RequireHealthyGuest bool  `json:"requireHealthyGuest"`
+}
+
+// healthTimeout is how long a strict pause waits for the guest agent.
+const healthTimeout = 10 * time.Second
+
+// checkGuest fails if a running sandbox's agent does not respond. It leaves errors about the sandbox's state to the pause.
+func (h *sandboxHandler) checkGuest(ctx context.Context, id types.SandboxID) error {
+	if box, err := h.sandboxes.Get(ctx, id); err != nil || box.State != types.StateRunning {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+	defer cancel()
+	if err := h.guests.Ping(ctx, id); err != nil && !errors.Is(err, errdefs.ErrConflict) {
+		return fmt.Errorf("requireHealthyGuest: %w", err)
+	}
+	return nil
 }
 
 func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
@@ -31,6 +50,11 @@ func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
 	}
 	if _, err := httpio.ReadOptional(w, r, &body); err != nil {
 		return err
+	}
+	if body.RequireHealthyGuest {
+		if err := h.checkGuest(r.Context(), id); err != nil {
+			return err
+		}
 	}
 	_, err = h.sandboxes.Pause(r.Context(), id, kind(body.Memory))
 	if errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, sandboxes.ErrAlreadyPaused) { // the SDKs take any 409 for "already paused"
@@ -44,8 +68,10 @@ func (h *sandboxHandler) pause(w http.ResponseWriter, r *http.Request) error {
 
 // connectBody is the body of connect and resume. If Memory is false, a paused sandbox boots from its files.
 type connectBody struct {
-	Timeout *int64 `json:"timeout" maximum:"2147483647"`
-	Memory  *bool  `json:"memory"`
+	Timeout  *int64 `json:"timeout" maximum:"2147483647"`
+	Memory   *bool  `json:"memory"`
+	CPUCount *int64 `json:"cpuCount" maximum:"1000000"`
+	MemoryMB *int64 `json:"memoryMB" maximum:"1073741824"`
 	// AutoPause only applies to resume.
 	AutoPause *bool `json:"autoPause"`
 }
@@ -88,6 +114,9 @@ func (h *sandboxHandler) connectFor(w http.ResponseWriter, r *http.Request, body
 	if err != nil {
 		return err
 	}
+	if err := h.resizePaused(r, id, &body, req.Timeout); err != nil {
+		return err
+	}
 	box, resumed, err := h.sandboxes.Connect(r.Context(), id, req)
 	if err != nil {
 		return err
@@ -114,6 +143,9 @@ func (h *sandboxHandler) resume(w http.ResponseWriter, r *http.Request) error {
 	}
 	req, err := body.request()
 	if err != nil {
+		return err
+	}
+	if err := h.resizePaused(r, id, &body, req.Timeout); err != nil {
 		return err
 	}
 	req.AutoPause = body.AutoPause
@@ -167,7 +199,11 @@ func (h *sandboxHandler) fork(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	out := make([]forkWire, 0, len(forks))
+	period := h.retention.SandboxPeriod(id)
 	for _, f := range forks {
+		if f.Err == nil {
+			f.Err = h.retainNew(r.Context(), f.Sandbox.ID, period)
+		}
 		out = append(out, h.forkToWire(r, f))
 	}
 	httpio.SetCreated(r, sandboxes.ForkIDs(forks)...)

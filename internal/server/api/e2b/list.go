@@ -36,7 +36,7 @@ func (h *sandboxHandler) list(w http.ResponseWriter, r *http.Request) error {
 	if slices.Contains(q.States, types.StateRunning) {
 		w.Header().Set("X-Total-Running", strconv.Itoa(page.Running))
 	}
-	return httpio.JSON(w, http.StatusOK, listToWire(page.Sandboxes))
+	return httpio.JSON(w, http.StatusOK, h.listToWire(page.Sandboxes))
 }
 
 // listLegacy returns all running sandboxes without paging.
@@ -58,15 +58,15 @@ func (h *sandboxHandler) listLegacy(w http.ResponseWriter, r *http.Request) erro
 		}
 		all = append(all, page.Sandboxes...)
 		if q.Next = page.Next; q.Next == "" {
-			return httpio.JSON(w, http.StatusOK, listToWire(all))
+			return httpio.JSON(w, http.StatusOK, h.listToWire(all))
 		}
 	}
 }
 
-func listToWire(boxes []types.Sandbox) []listedWire {
+func (h *sandboxHandler) listToWire(boxes []types.Sandbox) []listedWire {
 	out := make([]listedWire, 0, len(boxes))
 	for _, b := range boxes {
-		out = append(out, listedToWire(b))
+		out = append(out, h.listedToWire(b))
 	}
 	return out
 }

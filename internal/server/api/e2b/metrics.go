@@ -3,7 +3,6 @@ package e2b
 import (
 	"errors"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -48,7 +47,7 @@ func (h *sandboxHandler) listMetrics(w http.ResponseWriter, r *http.Request) err
 	if err != nil {
 		return err
 	}
-	ids := strings.FieldsFunc(strings.Join(values["sandbox_ids"], ","), func(r rune) bool { return r == ',' })
+	ids := commaSeparated(values["sandbox_ids"])
 	if len(ids) == 0 || len(ids) > maxIDs {
 		return errdefs.Invalidf("sandbox_ids names %d sandboxes: expected 1 to %d comma-separated IDs", len(ids), maxIDs)
 	}

@@ -10,8 +10,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/guestio"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
 	"github.com/cloister-dev/cloister/internal/server/injection"
+	"github.com/cloister-dev/cloister/internal/server/retention"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -22,11 +24,13 @@ type sandboxHandler struct {
 	sandboxes *sandboxes.Manager
 	router    *routing.Router
 	cluster   *cluster.Cluster
+	retention *retention.Manager
+	guests    *guestio.Connector
 	domain    *string // nil if sandboxes have no host names
 }
 
 func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
-	h := &sandboxHandler{sandboxes: s.Sandboxes, router: s.Routing, cluster: s.Cluster, domain: domain}
+	h := &sandboxHandler{sandboxes: s.Sandboxes, router: s.Routing, cluster: s.Cluster, retention: s.Retention, guests: s.GuestIO, domain: domain}
 	return []httpio.Route{
 		{Method: "POST", Path: "/v2/sandboxes", Handle: h.create, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox.", Request: httpio.JSONBody[newSandbox]()},
 		{Method: "POST", Path: "/sandboxes", Handle: h.createLegacy, Permission: rbac.UseProject, Flags: httpio.Waits, Summary: "Create a sandbox (legacy).", Request: httpio.JSONBody[newSandbox]()},
@@ -40,6 +44,7 @@ func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 		{Method: "POST", Path: "/sandboxes/{id}/timeout", Handle: h.setTimeout, Permission: rbac.UseProject, Summary: "Set a sandbox's timeout.", Request: httpio.JSONBody[timeoutBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/refreshes", Handle: h.refresh, Permission: rbac.UseProject, Summary: "Extend a sandbox's timeout.", Request: httpio.JSONBody[refreshBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/pause", Handle: h.pause, Permission: rbac.UseProject, Summary: "Pause a sandbox.", Request: httpio.JSONBody[pauseBody]()},
+		{Method: "PUT", Path: "/sandboxes/{id}/paused-retention", Handle: h.setRetention, Permission: rbac.UseProject, Summary: "Set how long a sandbox may stay paused.", Request: httpio.JSONBody[retentionBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/resume", Handle: h.resume, Permission: rbac.UseProject, Summary: "Resume a paused sandbox (legacy).", Request: httpio.JSONBody[connectBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/fork", Handle: h.fork, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Fork a sandbox.", Request: httpio.JSONBody[forkBody]()},
 		{Method: "GET", Path: "/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a sandbox's metrics.", Params: maximums{"start": httpio.LastSecond, "end": httpio.LastSecond}.params()},
@@ -74,6 +79,13 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 	if err != nil {
 		return err
 	}
+	period, err := parseRetention(body.PausedRetentionSeconds)
+	if err == nil && period > 0 {
+		err = h.retention.CheckSandboxPeriods()
+	}
+	if err != nil {
+		return err
+	}
 	if err := httpio.CallerOf(r).CheckAttachments(len(req.Volumes), req.Metadata); err != nil {
 		return err
 	}
@@ -88,6 +100,9 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 		return err
 	}
 	httpio.SetCreated(r, string(box.ID))
+	if err := h.retainNew(r.Context(), box.ID, period); err != nil {
+		return err
+	}
 	return httpio.JSON(w, http.StatusCreated, h.sandboxToWire(r, box))
 }
 
@@ -109,6 +124,10 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 	if err := n.checkAutoPause(); err != nil {
 		return sandboxes.CreateRequest{}, err
 	}
+	size, err := parseSize("cpuCount", n.CPUCount, "memoryMB", n.MemoryMB)
+	if err != nil {
+		return sandboxes.CreateRequest{}, err
+	}
 	tokens, err := n.IAM.audiences()
 	if err != nil {
 		return sandboxes.CreateRequest{}, err
@@ -123,7 +142,7 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 		return sandboxes.CreateRequest{}, err
 	}
 	return sandboxes.CreateRequest{
-		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life,
+		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life, Resources: size,
 		AllowInternet: internet && rules == nil, Egress: rules, AutoPause: n.AutoPause, AutoPauseKind: kind(n.AutoPauseMemory),
 		AutoResume: n.AutoResume.Enabled, IdleTimeout: n.IdleTimeout, Ports: ports, Volumes: n.volumes(), Injection: in, IdentityTokens: tokens,
 	}, nil
@@ -152,6 +171,9 @@ func (n *newSandbox) checkAutoPause() error {
 
 // ports returns the access settings of the sandbox's ports.
 func (n *network) ports() (types.Ports, error) {
+	if n.ExposeLocalhostPorts != nil && !*n.ExposeLocalhostPorts {
+		return types.Ports{}, errdefs.Unsupportedf("network.exposeLocalhostPorts false is not supported: set allowPublicTraffic to false, so that all ports require a token")
+	}
 	https, err := types.NewPortSet(n.HTTPSPorts)
 	if err != nil {
 		return types.Ports{}, fmt.Errorf("network.httpsPorts: %w", err)
@@ -213,5 +235,5 @@ func (h *sandboxHandler) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, listedToWire(box))
+	return httpio.JSON(w, http.StatusOK, h.listedToWire(box))
 }

@@ -30,9 +30,10 @@ func secretRoutes(s *server.Server) []httpio.Route {
 }
 
 type secretBody struct {
-	Name     string            `json:"name"`
-	Value    string            `json:"value"`
-	Metadata map[string]string `json:"metadata"`
+	Name                  string            `json:"name"`
+	Value                 string            `json:"value"`
+	Metadata              map[string]string `json:"metadata"`
+	RandomizedPlaceholder bool              `json:"randomizedPlaceholder"`
 }
 
 type secretWire struct {
@@ -42,6 +43,9 @@ type secretWire struct {
 	Metadata       map[string]string `json:"metadata"`
 	CreatedAt      time.Time         `json:"createdAt"`
 	UpdatedAt      time.Time         `json:"updatedAt"`
+	// Placeholder is never randomized, so it reveals no more than the name.
+	Placeholder           string `json:"placeholder,omitempty"`
+	RandomizedPlaceholder bool   `json:"randomizedPlaceholder"`
 }
 
 // list returns one page. Its token is the project and name of the last secret.
@@ -74,6 +78,9 @@ func (h *secretHandler) create(w http.ResponseWriter, r *http.Request) error {
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
 	}
+	if body.RandomizedPlaceholder {
+		return notSupported("randomizedPlaceholder")
+	}
 	s, err := h.secrets.Create(r.Context(), body.Name, body.Value, body.Metadata)
 	if err != nil {
 		return err
@@ -83,11 +90,23 @@ func (h *secretHandler) create(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *secretHandler) get(w http.ResponseWriter, r *http.Request) error {
+	q, err := httpio.Query(r)
+	if err != nil {
+		return err
+	}
+	include, err := httpio.Bool(q, "includePlaceholder")
+	if err != nil {
+		return err
+	}
 	s, err := h.secrets.Get(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return err
 	}
-	return httpio.JSON(w, http.StatusOK, secretToWire(s))
+	out := secretToWire(s)
+	if !include && q.Has("includePlaceholder") {
+		out.Placeholder = ""
+	}
+	return httpio.JSON(w, http.StatusOK, out)
 }
 
 func (h *secretHandler) rotate(w http.ResponseWriter, r *http.Request) error {
@@ -113,5 +132,8 @@ func secretToWire(s secrets.Secret) secretWire {
 	if s.Metadata == nil {
 		s.Metadata = map[string]string{}
 	}
-	return secretWire{SecretID: s.ID, Name: s.Name, CurrentVersion: s.Version, Metadata: s.Metadata, CreatedAt: stamp(s.CreatedAt), UpdatedAt: stamp(s.UpdatedAt)}
+	return secretWire{
+		SecretID: s.ID, Name: s.Name, CurrentVersion: s.Version, Metadata: s.Metadata, CreatedAt: stamp(s.CreatedAt), UpdatedAt: stamp(s.UpdatedAt),
+		Placeholder: "${e2b.secrets." + s.Name + "}",
+	}
 }

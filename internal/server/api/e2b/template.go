@@ -28,10 +28,11 @@ func templateRoutes(s *server.Server) []httpio.Route {
 		{Method: "GET", Path: "/v2/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates.", Params: maximums{"limit": math.MaxInt32}.params()},
 		{Method: "GET", Path: "/templates", Handle: h.list, Permission: rbac.ViewProject, Summary: "List templates (legacy).", Params: maximums{"limit": math.MaxInt32}.params()},
 		{Method: "GET", Path: "/templates/{id}", Handle: h.get, Permission: rbac.ViewProject, Summary: "Get a template and its builds.", Params: maximums{"limit": math.MaxInt32}.params()},
+		{Method: "GET", Path: "/v2/templates/{id}", Handle: h.getDetail, Permission: rbac.ViewProject, Summary: "Get a template and its default build."},
 		{Method: "PATCH", Path: "/v2/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template.", Request: httpio.JSONBody[publishBody]()},
 		{Method: "PATCH", Path: "/templates/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Publish or unpublish a template (legacy).", Request: httpio.JSONBody[publishBody]()},
 		{Method: "DELETE", Path: "/templates/{id}", Handle: h.delete, Permission: rbac.UseProject, Summary: "Delete a template."},
-		{Method: "GET", Path: "/templates/{id}/{part}", Handle: h.getAliasOrTags, Permission: rbac.ViewProject, Summary: "Resolve an alias (`/templates/aliases/{alias}`) or list tags (`/templates/{id}/tags`)."},
+		{Method: "GET", Path: "/templates/{id}/{part}", Handle: h.getAliasOrTags, Permission: rbac.ViewProject, Summary: "Resolve an alias (`/templates/aliases/{alias}`) or list tags (`/templates/{id}/tags`) or builds (`/templates/{id}/builds`)."},
 		{Method: "GET", Path: "/default-templates", Handle: h.listDefaults, Permission: rbac.ViewProject, Summary: "List the templates that the project `default` shares."},
 		{Method: "GET", Path: "/templates/{id}/tags/count", Handle: h.tagQuery(countTags), Permission: rbac.ViewProject, Summary: "Count a template's tags."},
 		{Method: "GET", Path: "/templates/{id}/tags/exists", Handle: h.tagQuery(tagExists), Permission: rbac.ViewProject, Summary: "Check whether a tag exists."},
@@ -51,6 +52,7 @@ func templateRoutes(s *server.Server) []httpio.Route {
 }
 
 type templateWire struct {
+	maxSizeWire
 	TemplateID    string     `json:"templateID"`
 	BuildID       string     `json:"buildID"`
 	BuildStatus   string     `json:"buildStatus"`
@@ -67,6 +69,7 @@ type templateWire struct {
 	UpdatedAt     time.Time  `json:"updatedAt"`
 	LastSpawnedAt *time.Time `json:"lastSpawnedAt"`
 	CreatedBy     *struct{}  `json:"createdBy"`
+	IsDefault     bool       `json:"isDefault"`
 }
 
 // buildStatus converts a build's state to E2B's status.
@@ -86,7 +89,7 @@ func templateToWire(t types.Template) templateWire {
 		TemplateID: string(t.ID), BuildID: b.ID, BuildStatus: buildStatus(b), Aliases: t.Names, Names: t.Names,
 		CPUCount: cpus(b.Resources.MilliCPU), MemoryMB: b.Resources.MemoryBytes / mib, DiskSizeMB: b.Resources.DiskBytes / mib,
 		EnvdVersion: contractVersion, Public: t.Public, CreatedAt: stamp(t.CreatedAt), UpdatedAt: stamp(t.UpdatedAt),
-		BuildCount: len(t.Builds),
+		BuildCount: len(t.Builds), IsDefault: isDefault(&t), maxSizeWire: maxSizeToWire(&b),
 	}
 	if w.Names == nil {
 		w.Names, w.Aliases = []string{}, []string{}
@@ -111,7 +114,12 @@ func (h *templateHandler) list(w http.ResponseWriter, r *http.Request) error {
 	return httpio.JSON(w, http.StatusOK, out)
 }
 
-// listDefaults returns the default template and the public templates of the project "default", in order of ID.
+// isDefault reports whether t is the default template, or a public template of the project "default".
+func isDefault(t *types.Template) bool {
+	return t.Project == "" && t.Kind != types.TemplateSnapshot && (t.Public || slices.Contains(t.Names, templates.DefaultTemplate))
+}
+
+// listDefaults returns the default templates in order of ID.
 func (h *templateHandler) listDefaults(w http.ResponseWriter, r *http.Request) error {
 	all, err := h.templates.ListTemplates(r.Context())
 	if err != nil {
@@ -119,7 +127,7 @@ func (h *templateHandler) listDefaults(w http.ResponseWriter, r *http.Request) e
 	}
 	out := []templateWire{}
 	for _, t := range all {
-		if t.Project == "" && t.Kind != types.TemplateSnapshot && (t.Public || slices.Contains(t.Names, templates.DefaultTemplate)) {
+		if isDefault(&t) {
 			out = append(out, templateToWire(t))
 		}
 	}
@@ -132,47 +140,6 @@ func buildFromPush(http.ResponseWriter, *http.Request) error {
 	return notSupported("building a template from an image that the client pushes")
 }
 
-type buildWire struct {
-	BuildID     string     `json:"buildID"`
-	Status      string     `json:"status"`
-	CPUCount    int64      `json:"cpuCount"`
-	MemoryMB    int64      `json:"memoryMB"`
-	DiskSizeMB  int64      `json:"diskSizeMB"`
-	EnvdVersion string     `json:"envdVersion"`
-	CreatedAt   time.Time  `json:"createdAt"`
-	UpdatedAt   time.Time  `json:"updatedAt"`
-	FinishedAt  *time.Time `json:"finishedAt,omitempty"`
-}
-
-type templateBuildsWire struct {
-	templateWire
-	Builds []buildWire `json:"builds"`
-}
-
-// get returns a template with its builds.
-func (h *templateHandler) get(w http.ResponseWriter, r *http.Request) error {
-	t, err := h.templates.GetTemplate(r.Context(), r.PathValue("id"))
-	if err != nil {
-		return err
-	}
-	out := templateBuildsWire{templateWire: templateToWire(t), Builds: []buildWire{}}
-	for _, b := range t.Builds {
-		bw := buildWire{
-			BuildID: b.ID, Status: buildStatus(b), CPUCount: cpus(b.Resources.MilliCPU), MemoryMB: b.Resources.MemoryBytes / mib,
-			DiskSizeMB: b.Resources.DiskBytes / mib, EnvdVersion: contractVersion, CreatedAt: stamp(b.CreatedAt), UpdatedAt: stamp(b.CreatedAt),
-		}
-		if !b.FinishedAt.IsZero() {
-			bw.UpdatedAt = stamp(b.FinishedAt)
-			bw.FinishedAt = &bw.UpdatedAt
-		}
-		out.Builds = append(out.Builds, bw)
-	}
-	if out.Builds, err = pageOf(w, r, out.Builds, func(b buildWire) pagePosition { return pagePosition{b.CreatedAt, b.BuildID} }); err != nil {
-		return err
-	}
-	return httpio.JSON(w, http.StatusOK, out)
-}
-
 func (h *templateHandler) delete(w http.ResponseWriter, r *http.Request) error {
 	if err := h.templates.DeleteTemplate(r.Context(), r.PathValue("id")); err != nil {
 		return err
@@ -180,13 +147,15 @@ func (h *templateHandler) delete(w http.ResponseWriter, r *http.Request) error {
 	return httpio.Empty(w)
 }
 
-// getAliasOrTags serves /templates/aliases/{alias} and /templates/{id}/tags, which would conflict as separate mux patterns.
+// getAliasOrTags serves /templates/aliases/{alias}, /templates/{id}/tags and /templates/{id}/builds, which would conflict as separate mux patterns.
 func (h *templateHandler) getAliasOrTags(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case r.PathValue("id") == "aliases":
 		return h.getAlias(w, r, r.PathValue("part"))
 	case r.PathValue("part") == "tags":
 		return h.listTags(w, r)
+	case r.PathValue("part") == "builds":
+		return h.listBuilds(w, r)
 	}
 	return notSupported(fmt.Sprintf("%s %.80s", r.Method, r.URL.Path))
 }

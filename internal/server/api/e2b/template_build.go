@@ -28,6 +28,8 @@ type newTemplate struct {
 	Tags          []string `json:"tags"`
 	CPUCount      *int64   `json:"cpuCount" maximum:"1000000"`
 	MemoryMB      *int64   `json:"memoryMB" maximum:"1073741824"`
+	MaxCPUCount   *int64   `json:"maxCpuCount" maximum:"1000000"`
+	MaxMemoryMB   *int64   `json:"maxMemoryMB" maximum:"1073741824"`
 	MinFreeDiskMb *int64   `json:"minFreeDiskMb" maximum:"1073741824"`
 }
 
@@ -54,7 +56,14 @@ func (h *templateHandler) requestBuild(w http.ResponseWriter, r *http.Request) e
 	if err != nil {
 		return err
 	}
-	t, b, err := h.templates.AnnounceBuild(r.Context(), templates.BuildSpec{Name: name, Tags: body.Tags, Resources: size})
+	limit, err := parseSize("maxCpuCount", body.MaxCPUCount, "maxMemoryMB", body.MaxMemoryMB)
+	if err != nil {
+		return err
+	}
+	if !size.Fits(cluster.OrElse(limit, size)) {
+		return errdefs.Invalidf("maxCpuCount and maxMemoryMB must be at least cpuCount and memoryMB")
+	}
+	t, b, err := h.templates.AnnounceBuild(r.Context(), templates.BuildSpec{Name: name, Tags: body.Tags, Resources: size, MaxResources: limit})
 	if err != nil {
 		return err
 	}
@@ -74,18 +83,9 @@ func nonNil(in []string) []string {
 
 // resources returns the size of the template's sandboxes. The disk size is the free space; the image does not count against it.
 func (n *newTemplate) resources() (types.Resources, error) {
-	var r types.Resources
-	if v := n.CPUCount; v != nil {
-		if *v < minTemplateCPU || *v > cluster.MaxCPUs {
-			return r, errdefs.Invalidf("cpuCount %d: must be a whole number of cores, at least %d and at most %d", *v, minTemplateCPU, cluster.MaxCPUs)
-		}
-		r.MilliCPU = *v * 1000
-	}
-	if v := n.MemoryMB; v != nil {
-		if *v < minTemplateMemory || *v > maxTemplateSize || *v%2 != 0 {
-			return r, errdefs.Invalidf("memoryMB %d: must be an even number, at least %d and at most %d", *v, minTemplateMemory, maxTemplateSize)
-		}
-		r.MemoryBytes = *v * mib
+	r, err := parseSize("cpuCount", n.CPUCount, "memoryMB", n.MemoryMB)
+	if err != nil {
+		return r, err
 	}
 	if v := n.MinFreeDiskMb; v != nil {
 		if *v < 0 || *v > maxTemplateSize {

@@ -29,6 +29,9 @@ type newSandbox struct {
 	AutoResume          struct {
 		Enabled bool `json:"enabled"`
 	} `json:"autoResume"`
+	CPUCount               *int64 `json:"cpuCount" maximum:"1000000"`
+	MemoryMB               *int64 `json:"memoryMB" maximum:"1073741824"`
+	PausedRetentionSeconds *int64 `json:"pausedRetentionSeconds" maximum:"3153600000"`
 	// IdleTimeout is a Cloister extension: the timeout counts from the last activity.
 	IdleTimeout  bool        `json:"idleTimeout"`
 	VolumeMounts []mountWire `json:"volumeMounts"`
@@ -42,6 +45,8 @@ type network struct {
 	AllowPublicTraffic *bool   `json:"allowPublicTraffic"`
 	MaskRequestHost    string  `json:"maskRequestHost"`
 	HTTPSPorts         []int64 `json:"httpsPorts" maximum:"65535"`
+	// ExposeLocalhostPorts is always true in Cloister.
+	ExposeLocalhostPorts *bool `json:"exposeLocalhostPorts"`
 }
 
 // sandboxWire is the response to create and connect.
@@ -54,6 +59,8 @@ type sandboxWire struct {
 	EnvdAccessToken    string  `json:"envdAccessToken,omitempty"`
 	TrafficAccessToken *string `json:"trafficAccessToken"`
 	Domain             *string `json:"domain"`
+	CPUCount           int64   `json:"cpuCount"`
+	MemoryMB           int64   `json:"memoryMB"`
 }
 
 // listedWire is an entry in a list of sandboxes.
@@ -71,6 +78,9 @@ type listedWire struct {
 	EnvdVersion  string            `json:"envdVersion"`
 	Metadata     map[string]string `json:"metadata"`
 	VolumeMounts []mountWire       `json:"volumeMounts"`
+	// The Python SDK requires both fields, even if they are null. ExpiresAt also reflects the project's retention period.
+	PausedRetentionSeconds *int64     `json:"pausedRetentionSeconds"`
+	ExpiresAt              *time.Time `json:"expiresAt"`
 }
 
 // detailWire is the response to get.
@@ -89,9 +99,10 @@ type detailWire struct {
 
 type networkWire struct {
 	outbound
-	AllowPublicTraffic bool     `json:"allowPublicTraffic"`
-	MaskRequestHost    string   `json:"maskRequestHost,omitempty"`
-	HTTPSPorts         []uint16 `json:"httpsPorts,omitempty"`
+	AllowPublicTraffic   bool     `json:"allowPublicTraffic"`
+	MaskRequestHost      string   `json:"maskRequestHost,omitempty"`
+	HTTPSPorts           []uint16 `json:"httpsPorts,omitempty"`
+	ExposeLocalhostPorts bool     `json:"exposeLocalhostPorts"`
 }
 
 type lifecycleWire struct {
@@ -121,6 +132,7 @@ func (h *sandboxHandler) sandboxToWire(r *http.Request, b types.Sandbox) sandbox
 	w := sandboxWire{
 		SandboxID: string(b.ID), TemplateID: string(b.TemplateID), Alias: b.TemplateName, ClientID: string(b.NodeID),
 		EnvdVersion: guestVersion(b), EnvdAccessToken: tokens.Access, Domain: h.domain,
+		CPUCount: cpus(b.Resources.MilliCPU), MemoryMB: b.Resources.MemoryBytes / mib,
 	}
 	if tokens.Traffic != "" {
 		w.TrafficAccessToken = &tokens.Traffic
@@ -143,7 +155,7 @@ func endAt(b types.Sandbox) time.Time {
 	return stamp(b.EndAt)
 }
 
-func listedToWire(b types.Sandbox) listedWire {
+func (h *sandboxHandler) listedToWire(b types.Sandbox) listedWire {
 	w := listedWire{
 		SandboxID: string(b.ID), TemplateID: string(b.TemplateID), Alias: b.TemplateName, ClientID: string(b.NodeID),
 		StartedAt: stamp(b.StartedAt), EndAt: endAt(b), CPUCount: cpus(b.Resources.MilliCPU),
@@ -155,6 +167,12 @@ func listedToWire(b types.Sandbox) listedWire {
 	}
 	if w.Metadata == nil {
 		w.Metadata = map[string]string{}
+	}
+	if period := h.retention.SandboxPeriod(b.ID); period > 0 {
+		w.PausedRetentionSeconds = new(int64(period / time.Second))
+	}
+	if at := h.retention.SandboxDeleteAt(&b); !at.IsZero() {
+		w.ExpiresAt = new(stamp(at))
 	}
 	return w
 }
@@ -174,9 +192,9 @@ func stateToWire(s types.SandboxState) string {
 
 func (h *sandboxHandler) detailToWire(b types.Sandbox) detailWire {
 	w := detailWire{
-		listedWire: listedToWire(b), Reason: b.Reason, Domain: h.domain,
+		listedWire: h.listedToWire(b), Reason: b.Reason, Domain: h.domain,
 		AllowInternetAccess: b.HasInternet(), Network: networkWire{
-			AllowPublicTraffic: !b.Ports.Closed, MaskRequestHost: b.Ports.Host, HTTPSPorts: b.Ports.HTTPS.All(),
+			AllowPublicTraffic: !b.Ports.Closed, MaskRequestHost: b.Ports.Host, HTTPSPorts: b.Ports.HTTPS.All(), ExposeLocalhostPorts: true,
 		},
 		Lifecycle: lifecycleWire{OnTimeout: "kill", AutoResume: b.AutoResume, IdleTimeout: b.IdleTimeout},
 	}
