@@ -20,6 +20,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine/cpusched"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
@@ -51,7 +52,8 @@ type Manager struct {
 	names sync.Map // guest ID to string
 	root  string
 
-	boosts boosts
+	cpu  *cpusched.Scheduler
+	host *cpuHost
 }
 
 // Open detects the host's cgroup layout and creates the parent cgroup with a memory limit of budget bytes, or none for 0. root
@@ -66,7 +68,7 @@ func Open(parent, root string, budget int64, log *slog.Logger) (*Manager, error)
 		return nil, err
 	}
 	c := &Manager{parent: parent, root: root, layout: l, budget: budget, noCloneInto: !supportsCloneInto(kernelRelease())}
-	c.boosts = boosts{cgroups: c, begun: make(chan struct{}, 1), guests: map[types.SandboxID]*boosted{}}
+	c.addScheduler(log)
 	if c.Unified() {
 		moved, err := evacuateRoot(l.unified)
 		if err != nil {
@@ -216,10 +218,13 @@ func (c *Manager) Create(id types.SandboxID, memoryBytes, milliCPU int64) error 
 	if c.Unified() {
 		settings = append(settings, setting{"memory", "memory.oom.group", "1", true})
 	}
-	if err := c.write(id, settings); err != nil {
+	if err := c.write(id, append(settings, c.weight(milliCPU))); err != nil {
 		return err
 	}
-	return c.boosts.created(id, milliCPU, func() error { return c.write(id, []setting{c.weight(milliCPU)}) })
+	if milliCPU > 0 { // a prestarted sentry retains the lowest weight
+		c.cpu.Created(id, milliCPU)
+	}
+	return nil
 }
 
 // LimitCPU sets a guest's CPU quota in millicores.
@@ -337,6 +342,7 @@ func (c *Manager) Delete(ctx context.Context, id types.SandboxID) error {
 		}
 	}
 	c.names.Delete(id)
+	c.cpu.Removed(id)
 	return nil
 }
 

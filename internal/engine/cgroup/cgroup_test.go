@@ -26,7 +26,7 @@ func fakeV2(t *testing.T) *Manager {
 	t.Helper()
 	root := t.TempDir()
 	put(t, filepath.Join(root, "cgroup.controllers"), "cpuset cpu io memory pids\n")
-	return &Manager{parent: "nodes", layout: layout{unified: root}}
+	return (&Manager{parent: "nodes", layout: layout{unified: root}}).addScheduler(nil)
 }
 
 // fakeV1 returns a cgroup v1 manager backed by plain directories, with cpu and cpuacct in one hierarchy.
@@ -37,7 +37,7 @@ func fakeV1(t *testing.T) *Manager {
 	for ctl, dir := range map[string]string{"cpu": "cpu,cpuacct", "cpuacct": "cpu,cpuacct", "memory": "memory", "pids": "pids"} {
 		l.v1[ctl] = filepath.Join(root, dir)
 	}
-	return &Manager{parent: "nodes", layout: l}
+	return (&Manager{parent: "nodes", layout: l}).addScheduler(nil)
 }
 
 func put(t *testing.T, path, text string) {
@@ -272,7 +272,7 @@ func TestRealUnified(t *testing.T) {
 	if root == "" {
 		t.Skip("cgroup v2 is not mounted")
 	}
-	c := &Manager{parent: "cloister-test-" + string(types.NewNodeID()), layout: layout{unified: root}}
+	c := (&Manager{parent: "cloister-test-" + string(types.NewNodeID()), layout: layout{unified: root}}).addScheduler(nil)
 	t.Cleanup(func() {
 		if err := c.Purge(context.Background()); err != nil {
 			t.Error(err)
@@ -349,7 +349,7 @@ func TestOpenForStartOnOldKernels(t *testing.T) {
 
 // TestDirsOfPrestartedSentry reads the recorded cgroup name of a prestarted sentry, including incomplete and invalid records.
 func TestDirsOfPrestartedSentry(t *testing.T) {
-	c := &Manager{parent: "all", root: t.TempDir(), layout: layout{unified: "/groups"}}
+	c := (&Manager{parent: "all", root: t.TempDir(), layout: layout{unified: "/groups"}}).addScheduler(nil)
 	for id, text := range map[types.SandboxID]string{"whole": PrestartedPrefix + "1", "empty": "", "other": "../.."} {
 		if err := os.Mkdir(filepath.Join(c.root, string(id)), 0o700); err != nil {
 			t.Fatal(err)

@@ -9,11 +9,15 @@ import (
 )
 
 // Groups manages cgroups for processes other than gVisor guests, such as QEMU. They share the guests' memory budget, and Manager.Purge
-// kills them too.
-type Groups struct{ cgroups *Manager }
+// kills them too. Its CPUScheduler covers the guests of all engines.
+type Groups struct {
+	engine.CPUScheduler
+
+	cgroups *Manager
+}
 
 // Groups returns the cgroups by name.
-func (c *Manager) Groups() Groups { return Groups{c} }
+func (c *Manager) Groups() Groups { return Groups{c.cpu, c} }
 
 // Put creates the named cgroup if necessary, sets its limits and moves a process into it.
 func (g Groups) Put(name string, pid int, size types.Resources) error {
@@ -29,7 +33,7 @@ func (g Groups) Put(name string, pid int, size types.Resources) error {
 
 // Remove kills the processes in a cgroup and deletes it. A missing cgroup is not an error.
 func (g Groups) Remove(ctx context.Context, name string) error {
-	defer g.Boost(types.SandboxID(name), engine.GuestStopped)()
+	defer g.Prioritize(types.SandboxID(name), engine.GuestStopped)()
 	return g.cgroups.Delete(ctx, types.SandboxID(name))
 }
 
@@ -38,11 +42,3 @@ func (g Groups) Usage(name string) engine.Stats {
 	u := g.cgroups.Usage(types.SandboxID(name))
 	return engine.Stats{Time: time.Now(), CPUTime: u.CPU, Guest: u.Inode, MemoryBytes: u.MemoryBytes, CacheBytes: u.CacheBytes}
 }
-
-// Boost implements engine.Booster, for the guests of all engines.
-func (g Groups) Boost(id types.SandboxID, phase engine.Phase) (end func()) {
-	return g.cgroups.Boost(id, phase)
-}
-
-// Balance is Manager.Balance.
-func (g Groups) Balance(ctx context.Context) { g.cgroups.Balance(ctx) }

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/engine/cpusched"
 )
 
 // ParentPrefix starts the name of each node's parent cgroup.
@@ -22,12 +24,12 @@ type hostShare struct {
 	guests, all time.Duration
 }
 
-// adjust updates the factor for the CPU time that the guests and all other processes have used in a balanceInterval.
+// adjust updates the factor for the CPU time that the guests and all other processes have used in a cpusched.CheckInterval.
 func (h *hostShare) adjust(guests, others time.Duration) {
 	switch {
 	case guests > others:
 		h.factor *= float64(others) / float64(guests)
-	case others < balanceInterval/2: // they leave every CPU half idle
+	case others < cpusched.CheckInterval/2: // they leave every CPU half idle
 		h.factor /= 2
 	case 2*guests < others:
 		h.factor *= 2

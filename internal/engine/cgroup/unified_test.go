@@ -137,7 +137,7 @@ func TestForeignGroup(t *testing.T) {
 	if moved, err := evacuateRoot(box); err != nil || moved != 0 {
 		t.Errorf("moved %d, %v, want none", moved, err)
 	}
-	c := &Manager{parent: "nodes", layout: layout{unified: box}}
+	c := (&Manager{parent: "nodes", layout: layout{unified: box}}).addScheduler(nil)
 	if err := c.createParent(0); !errors.Is(err, errdefs.ErrUnsupported) {
 		t.Errorf("got %v, want ErrUnsupported", err)
 	}

@@ -1,12 +1,16 @@
 package cgroup
 
 import (
-	"context"
+	"bytes"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -18,39 +22,6 @@ const (
 	maxWeight = 256_000
 )
 
-// The intervals at which Balance adjusts the weights: of guests during a boost, and otherwise.
-const (
-	boostInterval   = 20 * time.Millisecond
-	balanceInterval = 500 * time.Millisecond
-)
-
-// Balance adjusts CPU weights until ctx is done: those of guests for Boost, and that of their parent beside busy programs of the host.
-// See docs/decisions/cpu-weights.md.
-func (c *Manager) Balance(ctx context.Context) {
-	c.resetWeights() // an earlier process may have exited during a boost
-	defer c.resetWeights()
-	host := hostShare{factor: 1, floor: defaultWeight, written: defaultWeight}
-	slow := time.NewTicker(balanceInterval)
-	defer slow.Stop()
-	for {
-		var fast <-chan time.Time
-		begun := c.boosts.begun
-		if c.boosts.active() {
-			fast, begun = time.After(boostInterval), nil
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-begun: // an operation that ends within one interval costs nothing
-		case <-fast:
-			c.boosts.step(time.Now(), false)
-		case <-slow.C:
-			c.boosts.step(time.Now(), true)
-			c.shareHost(&host)
-		}
-	}
-}
-
 // resetWeights gives the parent and every running guest their own weights.
 func (c *Manager) resetWeights() {
 	c.setWeight("", defaultWeight)
@@ -59,6 +30,8 @@ func (c *Manager) resetWeights() {
 		if id := types.SandboxID(e.Name()); e.IsDir() {
 			if own := c.ownWeight(id); own > 0 {
 				c.setWeight(id, own)
+			} else if !strings.HasPrefix(e.Name(), PrestartedPrefix) { // a helper process, or a guest that starts
+				c.setWeight(id, defaultWeight)
 			}
 		}
 	}
@@ -73,7 +46,12 @@ func (c *Manager) weight(milliCPU int64) setting {
 
 // setWeight sets the weight of a guest, or of the parent if id is empty.
 func (c *Manager) setWeight(id types.SandboxID, milliCPU int64) {
-	_ = c.write(id, []setting{c.weight(milliCPU)}) // the cgroup may just have been deleted
+	w := c.weight(milliCPU)
+	// os.WriteFile would add the file to the poller, see readFile.
+	if fd, err := unix.Open(c.File(id, "cpu", w.file), unix.O_WRONLY|unix.O_CLOEXEC|unix.O_TRUNC, 0); err == nil {
+		_, _ = unix.Write(fd, []byte(w.value)) // the cgroup may just have been deleted
+		_ = unix.Close(fd)                     // as above
+	}
 }
 
 // ownWeight derives a guest's weight from its CPU quota. It returns 0 if the guest has none.
@@ -94,9 +72,29 @@ func (c *Manager) CPUTime(id types.SandboxID) time.Duration {
 }
 
 func (c *Manager) cpuTimeIn(dir string) time.Duration {
+	var buffer [512]byte
+	raw, _ := readFile(filepath.Join(dir, c.CPUTimeFile()), buffer[:]) // a cgroup that is gone uses nothing
+	return ParseCPUTime(raw)
+}
+
+// CPUTimeFile returns the name of the file that contains a cgroup's CPU time. On v1, it belongs to the controller cpuacct.
+func (c *Manager) CPUTimeFile() string {
 	if c.Unified() {
-		return time.Duration(readKeyed(filepath.Join(dir, "cpu.stat"))["usage_usec"]) * time.Microsecond
+		return "cpu.stat"
 	}
-	ns, _ := readNumber(filepath.Join(dir, "cpuacct.usage")) // a cgroup that is gone uses nothing
-	return time.Duration(ns)
+	return "cpuacct.usage"
+}
+
+// ParseCPUTime returns the CPU time in a CPUTimeFile of either version, or 0 if it has none. The first line suffices.
+func ParseCPUTime(file []byte) time.Duration {
+	line, _, _ := bytes.Cut(file, []byte("\n"))
+	unit := time.Nanosecond
+	if number, v2 := bytes.CutPrefix(line, []byte("usage_usec ")); v2 {
+		line, unit = number, time.Microsecond
+	}
+	n, err := strconv.ParseInt(string(line), 10, 64)
+	if err != nil || n < 0 || n > math.MaxInt64/int64(unit) {
+		return 0
+	}
+	return time.Duration(n) * unit
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 )
 
@@ -35,6 +36,7 @@ func (e *Engine) callWith(ctx context.Context, g *guest, method string, arg, res
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	defer e.cgroups.Prioritize(g.id, engine.GuestRunning)()
 	conn, err := e.dial(g.id)
 	if err != nil {
 		return fmt.Errorf("%w: connect to the sentry: %w", errdefs.ErrUnavailable, err)

@@ -104,10 +104,13 @@ func (e *Engine) Stats(ctx context.Context, id types.SandboxID) (engine.Stats, e
 	if err != nil {
 		return engine.Stats{}, err
 	}
+	if !e.cgroups.Waiting(id) { // the call would take a turn, and a waiting guest hardly changes
+		g.lastMapped.Store(e.mappedBytes(ctx, g))
+	}
 	u := e.cgroups.Usage(id)
 	return engine.Stats{
 		Time: time.Now(), CPUTime: u.CPU, Guest: u.Inode, MemoryBytes: u.MemoryBytes, CacheBytes: u.CacheBytes, DiskBytes: g.diskBytes(),
-		MappedBytes: e.mappedBytes(ctx, g),
+		MappedBytes: g.lastMapped.Load(),
 	}, nil
 }
 

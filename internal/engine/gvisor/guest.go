@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -57,6 +58,8 @@ type guest struct {
 	diskFD int
 
 	loan limitLoan
+	// lastMapped is the MappedBytes of the last Stats.
+	lastMapped atomic.Int64
 
 	noticing sync.Mutex // held while Killed waits
 	notices  *noticeReader

@@ -90,7 +90,7 @@ func (e *Engine) start(ctx context.Context, spec engine.Spec, loadOnly bool) err
 	}
 	defer s.removeSubstitutes()
 	if loadOnly {
-		defer e.cgroups.Boost(spec.ID, engine.GuestStopped)()
+		defer e.cgroups.Prioritize(spec.ID, engine.GuestStopped)()
 		s.setLoadOnly()
 	} else if err := s.prepareOpenFiles(); err != nil {
 		return err
@@ -186,7 +186,7 @@ func (s *startOp) run(ctx context.Context) (*guest, error) {
 
 // prepare gets a sentry, and concurrently verifies the checkpoint or reads the head of the stream.
 func (s *startOp) prepare(ctx context.Context) error {
-	defer s.e.cgroups.Boost(s.spec.ID, engine.GuestStopped)()
+	defer s.e.cgroups.Prioritize(s.spec.ID, engine.GuestStopped)()
 	look := func() error { return s.from.verify(s.spec.Checkpoint) }
 	if s.spec.Stream != nil {
 		if err := s.openReceiver(); err != nil {
@@ -272,6 +272,11 @@ func (s *startOp) createSentry(ctx context.Context, image, disk *os.File, others
 	for i, f := range watched {
 		passed[sentryproto.MemoryFile+i] = f
 	}
+	closeCPUFiles, err := s.passCPUFiles(passed)
+	if err != nil {
+		return fmt.Errorf("start sentry %s: %w", id, err)
+	}
+	defer closeCPUFiles()
 	return s.spawn(ctx, append([]*os.File{disk, image}, s.dirs.ends...), passed, dir)
 }
 

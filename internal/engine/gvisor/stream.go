@@ -77,7 +77,7 @@ func (s *saveOp) stream(ctx context.Context) (engine.Saved, error) {
 		if err := s.e.freeze(ctx, s.g); err != nil {
 			return engine.Saved{}, err
 		}
-		defer s.e.cgroups.Boost(s.g.id, engine.GuestStopped)()
+		defer s.e.cgroups.Prioritize(s.g.id, engine.GuestStopped)()
 	}
 	if len(s.mounts) > 0 {
 		_ = s.e.call(ctx, s.g, mounts.CallOpenFiles, &s.openFiles) // a sentry of 0.2 does not know the call

@@ -34,7 +34,7 @@ type Usage = engine.Stats
 
 // groups manages cgroups. cgroup.Groups implements it.
 type groups interface {
-	engine.Booster
+	engine.Prioritizer
 	// Put creates the named cgroup if necessary, sets its limits and moves a process into it.
 	Put(name string, pid int, size types.Resources) error
 	// Usage returns the resource usage of a cgroup.

@@ -156,7 +156,7 @@ func (s *shared) makeImage() error {
 
 // stubGroups is a stub for cgroups, which the gVisor engine's tests cover.
 type stubGroups struct {
-	engine.NoBoost
+	engine.NoScheduler
 	mu   sync.Mutex
 	pids map[string]int
 }

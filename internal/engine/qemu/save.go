@@ -91,7 +91,7 @@ func (e *Engine) save(ctx context.Context, g *guest, spec *engine.SaveSpec) (eng
 		if err := pauseVM(ctx, c); err != nil || spec.Kind == engine.SaveFiles {
 			return err
 		}
-		defer e.cfg.Groups.Boost(g.id, engine.GuestStopped)()
+		defer e.cfg.Groups.Prioritize(g.id, engine.GuestStopped)()
 		if err := skipPages(ctx, c, false); err != nil { // it may have started from a boot snapshot
 			return err
 		}

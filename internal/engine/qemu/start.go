@@ -150,8 +150,8 @@ var errExited = errors.New("the VM exited")
 
 // startVM loads the checkpoint, if any, resumes the VM unless it is held, and sends its first request.
 func (s *startOp) startVM(ctx context.Context) error {
-	endBoost := s.e.cfg.Groups.Boost(s.spec.ID, engine.GuestStopped)
-	defer endBoost()
+	endPriority := s.e.cfg.Groups.Prioritize(s.spec.ID, engine.GuestStopped)
+	defer endPriority()
 	o, err := dialInit(ctx, s.dir)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (s *startOp) startVM(ctx context.Context) error {
 		if s.spec.Hold {
 			return nil
 		}
-		endBoost()
+		endPriority()
 		return c.Do(ctx, "cont", nil, nil)
 	})
 	if err != nil {

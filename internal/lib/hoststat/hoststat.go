@@ -1,4 +1,4 @@
-// Package hoststat reads the sizes of the host's memory and file systems. It has no state.
+// Package hoststat reads the state of the host's CPUs, memory and file systems. It has no state.
 package hoststat
 
 import (

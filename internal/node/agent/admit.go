@@ -100,7 +100,7 @@ func (ps *pools) evictOne(ctx context.Context, request types.Resources) bool {
 		if !in.record().Warm {
 			continue
 		}
-		defer ps.guests.cpu.Boost(in.id, engine.GuestStopped)()
+		defer ps.guests.cpu.Prioritize(in.id, engine.GuestStopped)()
 		in.interrupt(warmpool.ErrEvicted)
 		if in.lock(ctx) != nil {
 			return false

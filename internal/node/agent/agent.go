@@ -65,7 +65,7 @@ func New(cfg Config, d Deps) (*Agent, error) {
 		d.Dial = (&net.Dialer{Timeout: 10 * time.Second}).DialContext
 	}
 	if d.CPU == nil {
-		d.CPU = engine.NoBoost{}
+		d.CPU = engine.NoScheduler{}
 	}
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)

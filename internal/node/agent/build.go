@@ -138,8 +138,7 @@ func (s *buildSandbox) TrustEgressCA(ctx context.Context) error {
 func (s *buildSandbox) ExitError() error { return s.in.exitError() }
 
 func (s *buildSandbox) Dial(ctx context.Context) (net.Conn, error) {
-	r := s.in.record()
-	return s.a.guests.dial(ctx, "tcp", s.a.guests.guestAddr(&r.Network))
+	return s.a.guests.dialAgent(ctx, s.in)
 }
 
 func (s *buildSandbox) SaveLayer(ctx context.Context, dir string) (archive string, err error) {

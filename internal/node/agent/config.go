@@ -154,8 +154,8 @@ type Deps struct {
 	Engine  engine.Engine
 	Network network
 	Images  images
-	// CPU may be nil, and then operations have only their guest's share of the CPUs.
-	CPU engine.Booster
+	// CPU may be nil, and then the kernel alone divides the CPUs.
+	CPU engine.CPUScheduler
 	// EgressFilter may be nil, and then sandboxes have empty egress logs.
 	EgressFilter egressFilter
 	// Snapshots stores checkpoints. The Agent calls its Recover.

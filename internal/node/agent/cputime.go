@@ -12,6 +12,15 @@ import (
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 )
 
+// assignCPU describes a guest to the CPU scheduler. A warm sandbox counts against the node's own account.
+func (gs *guests) assignCPU(r *journal.Record) {
+	t := engine.Tenant{MilliCPU: r.Resources.MilliCPU, TakesTurns: r.Engine.UsesSentry()}
+	if !r.Warm {
+		t.Project = r.Project.String()
+	}
+	gs.cpu.Assign(r.ID, t)
+}
+
 // recordCPU records a guest's CPU time for its project. Builds and warm sandboxes are not accounted.
 func (gs *guests) recordCPU(r *journal.Record, st *engine.Stats, over bool) {
 	if r.Warm || r.BuildID != "" {

@@ -197,7 +197,8 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, cr.cfg.ClaimTimeout)
 	defer cancel()
-	defer cr.guests.cpu.Boost(in.id, engine.GuestRunning)()
+	defer cr.guests.cpu.Prioritize(in.id, engine.GuestRunning)()
+	cr.guests.assignCPU(&r)
 	if err := cr.guests.aliasWarm(ctx, in, &r); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 )
 
@@ -20,11 +21,18 @@ type trackedConn interface {
 	unseen() bool
 }
 
-// Conn is a TCP connection into a sandbox. It behaves like a *net.TCPConn, except for Close.
+// Conn is a TCP connection into a sandbox. It behaves like a *net.TCPConn, except for Write and Close.
 type Conn struct {
 	*net.TCPConn
 	in    *instance
+	cpu   engine.CPUScheduler
 	local bool
+}
+
+// Write sends data to the sandbox, which gets a turn on a contended node to read it.
+func (c *Conn) Write(p []byte) (int, error) {
+	c.cpu.Requested(c.in.id)
+	return c.TCPConn.Write(p)
 }
 
 // NetConn returns the underlying connection, for callers that need a *net.TCPConn to splice.
@@ -94,7 +102,7 @@ func (gs *guests) dialGuest(ctx context.Context, id types.SandboxID, port uint16
 		}
 		return nil, fmt.Errorf("dial port %d of sandbox %s: %w: %w", port, id, errdefs.ErrUnavailable, err)
 	}
-	return in.track(c, local)
+	return in.track(c, local, gs.cpu)
 }
 
 // dialable returns the sandbox's address, or why it does not accept connections.
@@ -137,7 +145,7 @@ func stopReason(r *journal.Record) string {
 }
 
 // track registers a connection to be closed when the sandbox stops.
-func (in *instance) track(c net.Conn, local bool) (net.Conn, error) {
+func (in *instance) track(c net.Conn, local bool, cpu engine.CPUScheduler) (net.Conn, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if err := in.dialError(); err != nil {
@@ -149,7 +157,7 @@ func (in *instance) track(c net.Conn, local bool) (net.Conn, error) {
 	}
 	in.usedAt = now()
 	if tcp, ok := c.(*net.TCPConn); ok {
-		t := &Conn{TCPConn: tcp, in: in, local: local}
+		t := &Conn{TCPConn: tcp, in: in, cpu: cpu, local: local}
 		in.conns[t] = struct{}{}
 		return t, nil
 	}

@@ -99,10 +99,16 @@ func (gs *guests) guestAddr(n *journal.Network) string {
 	return netip.AddrPortFrom(n.GuestAddr, gs.cfg.GuestPort).String()
 }
 
+// dialAgent connects to the guest agent.
+func (gs *guests) dialAgent(ctx context.Context, in *instance) (net.Conn, error) {
+	r := in.record()
+	gs.cpu.Requested(in.id)
+	return gs.dial(ctx, "tcp", gs.guestAddr(&r.Network))
+}
+
 // connectGuest opens a connection to the guest agent.
 func (gs *guests) connectGuest(ctx context.Context, in *instance) (*guestConn, error) {
-	r := in.record()
-	c, err := gs.dial(ctx, "tcp", gs.guestAddr(&r.Network))
+	c, err := gs.dialAgent(ctx, in)
 	if err != nil {
 		return nil, err
 	}

@@ -209,7 +209,7 @@ func TestDialGuestOverTCP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = far.Close() }()
-	c, err := in.track(near, false)
+	c, err := in.track(near, false, engine.NoScheduler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +226,7 @@ func TestDialGuestOverTCP(t *testing.T) {
 	if _, err := far.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the guest's side reads %v, want a reset", err)
 	}
-	if _, err := in.track(near, false); !errors.Is(err, errdefs.ErrNotFound) {
+	if _, err := in.track(near, false, engine.NoScheduler{}); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("track a connection after closeConns: %v", err)
 	}
 }

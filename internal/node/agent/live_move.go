@@ -127,7 +127,7 @@ func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, pe
 		return 0, err
 	}
 	defer stream.Close()
-	defer mv.guests.cpu.Boost(in.id, engine.GuestStopped)()
+	defer mv.guests.cpu.Prioritize(in.id, engine.GuestStopped)()
 	in.nextIncarnation()
 	err = mv.guests.launch(ctx, in, engine.Spec{Stream: stream, StreamShared: stream.Shared, StreamVersion: r.GVisor(), Hold: true})
 	return stream.Received.Bytes, err
@@ -139,7 +139,7 @@ func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, pe
 func (mv *mover) thawMoved(ctx context.Context, in *instance) error {
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	defer mv.guests.cpu.Boost(in.id, engine.GuestRunning)()
+	defer mv.guests.cpu.Prioritize(in.id, engine.GuestRunning)()
 	if err := mv.guests.engine.Thaw(ctx, in.id); err != nil {
 		return fmt.Errorf("thaw sandbox %s: %w", in.id, err)
 	}

@@ -54,6 +54,7 @@ const savingDialTimeout = 500 * time.Millisecond
 // dialUnlessSaving connects to a sandbox. Its network stack does not respond during a part of a save, which can outlast any dial timeout.
 // The error is then ErrConflict with ErrSaving.
 func (gs *guests) dialUnlessSaving(ctx context.Context, in *instance, addr string) (net.Conn, error) {
+	gs.cpu.Requested(in.id)
 	if !in.saving.Load() {
 		return gs.dial(ctx, "tcp", addr)
 	}
@@ -73,7 +74,7 @@ func (gs *guests) dialLoopback(ctx context.Context, in *instance, port uint16) (
 	if err != nil {
 		return nil, err
 	}
-	c, err := gs.dial(ctx, "tcp", gs.guestAddr(&r.Network))
+	c, err := gs.dialAgent(ctx, in)
 	if err != nil {
 		return nil, err
 	}

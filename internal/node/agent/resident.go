@@ -65,7 +65,7 @@ func (sv *saver) thawOrRestore(ctx context.Context, in *instance) error {
 func (sv *saver) thaw(ctx context.Context, in *instance, n *journal.Network) error {
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	defer sv.guests.cpu.Boost(in.id, engine.GuestRunning)()
+	defer sv.guests.cpu.Prioritize(in.id, engine.GuestRunning)()
 	in.setNetwork(*n)
 	r := in.record()
 	if err := sv.guests.network.SetPolicy(ctx, in.id, policyOf(&r)); err != nil {

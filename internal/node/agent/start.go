@@ -25,7 +25,7 @@ type guests struct {
 	hooks guestHooks
 
 	engine      engine.Engine
-	cpu         engine.Booster
+	cpu         engine.CPUScheduler
 	network     network
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 	limiter     *startLimiter
@@ -75,9 +75,7 @@ func (gs *guests) startOnce(ctx context.Context, in *instance, background bool, 
 		return err
 	}
 	defer gs.limiter.release()
-	if !background { // it would take from the share of requests
-		defer gs.cpu.Boost(in.id, engine.GuestRunning)()
-	}
+	defer gs.cpu.Prioritize(in.id, engine.GuestRunning)() // a background start too, because it occupies a slot
 	g, err := gs.boot(ctx, in)
 	if err != nil {
 		return err
@@ -100,7 +98,7 @@ func (gs *guests) boot(ctx context.Context, in *instance) (*guestConn, error) {
 		return nil, errdefs.Unsupportedf("checkpoint %s was saved by the engine %s, and the engine %s cannot start from it", from.Manifest.ID, saved, r.Engine)
 	}
 	if from.Dir == "" && !r.Warm { // only the guest agent runs
-		defer gs.cpu.Boost(in.id, engine.GuestStopped)()
+		defer gs.cpu.Prioritize(in.id, engine.GuestStopped)()
 	}
 	copied := !r.Warm && from.Manifest.MustCopyFor(r.Project) // only the checkpoint's own project claims such warm sandboxes
 	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir, CopyMemory: copied || gs.returnsReserve(&r), Pooled: r.Warm}); err != nil {
@@ -167,6 +165,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	if r.Engine.UsesSentry() {
 		gs.sentryPool.Launched(r.Resources.MilliCPU, !r.Warm)
 	}
+	gs.assignCPU(&r)
 	if err = gs.engine.Start(ctx, spec); err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause // explains who canceled it and why
@@ -358,9 +357,9 @@ func (gs *guests) free(ctx context.Context, in *instance) error {
 	return gs.halt(ctx, in)
 }
 
-// save saves a guest, with a boost.
+// save saves a guest, ahead of busy guests.
 func (gs *guests) save(ctx context.Context, id types.SandboxID, spec engine.SaveSpec) (engine.Saved, error) {
-	defer gs.cpu.Boost(id, engine.GuestRunning)()
+	defer gs.cpu.Prioritize(id, engine.GuestRunning)()
 	return gs.engine.Save(ctx, id, spec)
 }
 
@@ -370,9 +369,9 @@ func (gs *guests) save(ctx context.Context, id types.SandboxID, spec engine.Save
 func (gs *guests) halt(ctx context.Context, in *instance) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gs.cfg.StopTimeout)
 	defer cancel()
-	defer gs.cpu.Boost(in.id, engine.GuestRunning)()
+	defer gs.cpu.Prioritize(in.id, engine.GuestRunning)()
 	gs.recordFinalCPU(ctx, in)
-	defer gs.cpu.Boost(in.id, engine.GuestStopped)()
+	defer gs.cpu.Prioritize(in.id, engine.GuestStopped)()
 	if err := gs.engine.Stop(ctx, in.id); err != nil {
 		return fmt.Errorf("stop sandbox %s: %w", in.id, err)
 	}
@@ -409,7 +408,9 @@ func (gs *guests) adopt(ctx context.Context, in *instance) error {
 	return gs.apply(ctx, in, in.record(), t)
 }
 
+// adoptNetwork is the first step of every adoption, so it also tells the CPU scheduler of the guest.
 func (gs *guests) adoptNetwork(ctx context.Context, in *instance) error {
 	r := in.record()
+	gs.assignCPU(&r)
 	return gs.network.Adopt(ctx, toAttachment(in.id, &r.Network), policyOf(&r))
 }

@@ -61,7 +61,7 @@ func (gs *guests) runStartup(ctx context.Context, in *instance) (err error) {
 	defer done()
 	limited, cancel := context.WithTimeoutCause(ctx, readyWait, errdefs.Unavailablef("the ready command has not succeeded within %v", readyWait))
 	defer cancel()
-	dial := func(ctx context.Context) (net.Conn, error) { return gs.dial(ctx, "tcp", gs.guestAddr(&r.Network)) }
+	dial := func(ctx context.Context) (net.Conn, error) { return gs.dialAgent(ctx, in) }
 	if err = builder.RunStartup(limited, dial, token, r.Guest.Startup); err == nil {
 		return nil
 	}

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"os"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -73,7 +72,8 @@ func runQueue() float64 {
 //
 // Preconditions: the caller holds mu or has exclusive access.
 func (m *Meter) updateCPU(stat []byte) {
-	busy, total := cpuTicks(stat)
+	cpu := hoststat.ParseCPU(stat)
+	busy, total := cpu.Busy, cpu.Total
 	passed := total - m.total
 	if passed <= 0 {
 		return
@@ -83,26 +83,6 @@ func (m *Meter) updateCPU(stat []byte) {
 		share = m.last.CPU + usageWeight*(share-m.last.CPU)
 	}
 	m.last.CPU, m.busy, m.total = share, busy, total
-}
-
-// cpuTicks returns the busy and total ticks of all CPUs from /proc/stat. Guest time is already included in user time.
-func cpuTicks(stat []byte) (busy, total int64) {
-	line, _, _ := bytes.Cut(stat, []byte("\n"))
-	fields := strings.Fields(string(line))
-	if len(fields) < 6 || fields[0] != "cpu" {
-		return 0, 0
-	}
-	for i, f := range fields[1:min(len(fields), 9)] {
-		n, err := strconv.ParseInt(f, 10, 64)
-		if err != nil || n < 0 {
-			return 0, 0
-		}
-		total += n
-		if i != 3 && i != 4 { // idle and iowait
-			busy += n
-		}
-	}
-	return busy, total
 }
 
 // memoryShare returns the fraction of memory that is in use and not reclaimable.

@@ -18,9 +18,8 @@ func TestCPUTicks(t *testing.T) {
 		"cpu  1 0 0 1 0": {1, 2},
 		"cpu  1 x 0 1 0": {}, "cpu  1 -1 0 1 0": {}, "cpu 1": {}, "": {}, "intr 1 2 3 4 5 6": {},
 	} {
-		busy, total := cpuTicks([]byte(text))
-		if busy != want[0] || total != want[1] {
-			t.Errorf("%q: %d of %d, want %v", text, busy, total, want)
+		if cpu := hoststat.ParseCPU([]byte(text)); cpu.Busy != want[0] || cpu.Total != want[1] {
+			t.Errorf("%q: %+v, want %v", text, cpu, want)
 		}
 	}
 }

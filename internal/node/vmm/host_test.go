@@ -38,7 +38,7 @@ const testTimeout = 2 * time.Minute
 
 // host is the environment of a VM manager, which a test may reopen.
 type host struct {
-	engine.NoBoost
+	engine.NoScheduler
 	policy atomic.Pointer[guestnet.Policy] // the latest of any VM
 
 	dir string

@@ -312,6 +312,7 @@ func (m *instance) adopt(ctx context.Context, rec *record, r *qemuProcess) error
 		return err
 	}
 	m.memory.set(m.id, rec.MemoryBytes)
+	m.assignCPU(&rec.VM)
 	m.begin(r)
 	if rec.Ending != nil {
 		m.background(func(ctx context.Context) { m.driveShutdown(ctx, r) })

@@ -23,7 +23,7 @@ import (
 
 // groups manages cgroups.
 type groups interface {
-	engine.Booster
+	engine.CPUScheduler
 	// Put moves a process into the named cgroup, which it creates if necessary.
 	Put(name string, pid int, size types.Resources) error
 	// Remove kills the processes in a cgroup and removes it.

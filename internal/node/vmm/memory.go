@@ -60,7 +60,7 @@ func (m *instance) writeMemory(ctx context.Context, r *qemuProcess, rec *record)
 	if err := r.client.Do(ctx, "stop", nil, nil); err != nil {
 		return err
 	}
-	defer m.boost(engine.GuestStopped)()
+	defer m.prioritize(engine.GuestStopped)()
 	f, err := os.OpenFile(m.memoryPath()+unfinished, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, fileMode)
 	if err != nil {
 		return err

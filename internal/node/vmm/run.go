@@ -133,8 +133,9 @@ func (m *instance) turnOn(ctx context.Context) error {
 func (m *instance) launch(ctx context.Context, rec *record, at *guestnet.Attachment) (*qemuProcess, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	endBoost := m.boost(engine.GuestStopped)
-	defer endBoost()
+	endPriority := m.prioritize(engine.GuestStopped)
+	defer endPriority()
+	m.assignCPU(&rec.VM)
 	from, to, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -162,7 +163,7 @@ func (m *instance) launch(ctx context.Context, rec *record, at *guestnet.Attachm
 		err = m.loadMemory(ctx, r)
 	}
 	if err == nil && !rec.Moving {
-		endBoost()
+		endPriority()
 		err = m.startCPUs(ctx, r)
 	}
 	if err == nil {
@@ -181,15 +182,20 @@ func (m *instance) launch(ctx context.Context, rec *record, at *guestnet.Attachm
 }
 
 func (m *instance) startCPUs(ctx context.Context, r *qemuProcess) error {
-	defer m.boost(engine.GuestRunning)()
+	defer m.prioritize(engine.GuestRunning)()
 	ctx, cancel := context.WithTimeout(ctx, qmpTimeout)
 	defer cancel()
 	return r.client.Do(ctx, "cont", nil, nil)
 }
 
-// boost lets an operation proceed beside busy guests, until end is called.
-func (m *instance) boost(phase engine.Phase) (end func()) {
-	return m.cfg.Cgroups.Boost(types.SandboxID(m.id), phase)
+// assignCPU describes the VM to the CPU scheduler.
+func (m *instance) assignCPU(vm *types.VM) {
+	m.cfg.Cgroups.Assign(types.SandboxID(m.id), engine.Tenant{Project: vm.Project.String(), MilliCPU: groupSize(vm).MilliCPU})
+}
+
+// prioritize lets an operation proceed beside busy guests, until end is called.
+func (m *instance) prioritize(phase engine.Phase) (end func()) {
+	return m.cfg.Cgroups.Prioritize(types.SandboxID(m.id), phase)
 }
 
 // spawn starts the process and passes it the sockets to listen on.

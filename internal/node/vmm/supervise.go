@@ -166,7 +166,7 @@ const exitTimeout = 10 * time.Second
 
 // reap waits for QEMU to exit after quit or a lost connection, and frees the VM's resources. The caller holds opLock.
 func (m *instance) reap(ctx context.Context, r *qemuProcess) error {
-	defer m.boost(engine.GuestStopped)()
+	defer m.prioritize(engine.GuestStopped)()
 	ctx = context.WithoutCancel(ctx)
 	how := r.await()
 	next := status(types.VMStopped, "")

@@ -1,5 +1,5 @@
-// Package clock runs in the sentry. It stops the monotonic clock of a guest that stays frozen after a save, so that a thaw has the same
-// effect on timeouts as a restore.
+// Package clock corrects a guest's clocks, in the sentry. It stops the monotonic clock of a guest that stays frozen after a save, so that a
+// thaw has the same effect on timeouts as a restore. It also stops the CPU clocks while the guest waits for a CPU.
 package clock
 
 import (

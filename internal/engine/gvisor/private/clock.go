@@ -1,6 +1,7 @@
 package private
 
 import (
+	"time"
 	_ "unsafe" // for go:linkname
 
 	"gvisor.dev/gvisor/pkg/atomicbitops"
@@ -18,6 +19,14 @@ var (
 	ClockMonotonic  = field[int64](timekeeper, "saveMonotonic")
 	ClockBoottime   = field[int64](timekeeper, "saveBoottime")
 	ClockRealtime   = field[int64](timekeeper, "saveRealtime")
+)
+
+// The ticker of the CPU clocks. RunningTasksMu guards the timer against all goroutines but the ticker's.
+//
+//nolint:gochecknoglobals // declarations
+var (
+	CPUClockTimer  = field[*time.Timer]("pkg/sentry/kernel.Kernel", "cpuClockTickTimer")
+	RunningTasksMu = opaque("pkg/sentry/kernel.Kernel", "runningTasksMu", "runningTasksMutex")
 )
 
 // PauseTimers stops the timers of a paused kernel. It requires KernelControlMu.

@@ -127,13 +127,24 @@ func (s *sources) compare(name string, ours types.Type, spelling string) string 
 
 func sameName(a, b types.Type) bool { return types.Unalias(a).String() == types.Unalias(b).String() }
 
+// comparing has the types that mirrors is comparing, because a struct can refer to itself.
+var comparing = map[[2]types.Type]bool{}
+
 // mirrors reports whether ours can stand for theirs. Our copy of a struct has the same field names, apart from case.
 func mirrors(ours, theirs types.Type) bool {
 	if _, isFunc := ours.(*types.Signature); !isFunc && sameName(ours, theirs) {
 		return true
 	}
-	if named, ok := types.Unalias(ours).(*types.Named); ok && (named.Obj().Pkg() == nil || named.Obj().Pkg().Path() != self) {
-		return false
+	if named, ok := types.Unalias(ours).(*types.Named); ok {
+		if named.Obj().Pkg() == nil || named.Obj().Pkg().Path() != self {
+			return false
+		}
+		pair := [2]types.Type{ours, theirs}
+		if comparing[pair] {
+			return true
+		}
+		comparing[pair] = true
+		defer delete(comparing, pair)
 	}
 	switch a := ours.Underlying().(type) {
 	case *types.Basic:
@@ -150,6 +161,9 @@ func mirrors(ours, theirs types.Type) bool {
 	case *types.Slice:
 		b, ok := theirs.(*types.Slice)
 		return ok && mirrors(a.Elem(), b.Elem())
+	case *types.Array:
+		b, ok := theirs.Underlying().(*types.Array)
+		return ok && a.Len() == b.Len() && mirrors(a.Elem(), b.Elem())
 	case *types.Map:
 		b, ok := theirs.(*types.Map)
 		return ok && mirrors(a.Key(), b.Key()) && mirrors(a.Elem(), b.Elem())

@@ -103,9 +103,11 @@ func (b *booter) run() (unix.WaitStatus, error) {
 		time.Sleep(responseWait) //nolint:forbidigo // there is no event for that
 		return 0, err
 	}
+	tuning.MonitorFastPath(b.contended)
 	if err := l.Run(); err != nil {
 		return 0, fmt.Errorf("run the guest: %w", err)
 	}
+	clock.FollowCPUTime(kernelOf(l), b.cpuTime)
 	return unix.WaitStatus(l.WaitExit()), nil
 }
 
@@ -182,6 +184,7 @@ func (b *booter) loaderArgs() (*runscboot.Args, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
+	conf.SystrapDisableFastPath = true          // see tuning.MonitorFastPath
 	file := os.NewFile(uintptr(b.Spec), "spec") //nolint:gosec // a descriptor
 	spec, err := specutils.ReadSpecFromFile(b.Bundle, file, specutils.SpecOpts{Conf: conf})
 	if err := errors.Join(err, file.Close()); err != nil {

@@ -32,9 +32,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 )
 
-// Maybe runs a sentry, launcher, file server, base copier, mount server or lock holder and exits, if this process was started as one.
-// Otherwise it returns immediately.
+// Maybe runs a sentry, launcher, file server, base copier, mount server, lock holder or CPU guard and exits, if this process was
+// started as one. Otherwise it returns immediately.
 func Maybe() {
+	cgroup.MaybeGuard()
 	fileserver.Maybe()
 	bases.Maybe(fileserver.Confine)
 	maybeRunLauncher()

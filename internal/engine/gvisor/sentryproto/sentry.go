@@ -43,6 +43,8 @@ const (
 	MemoryFile     = JoinFile + 17      // the cgroup's usage, followed by its statistics and the FIFO for OOM notices
 	AssignmentFile = MemoryFile + 3     // the socket on which a prestarted sentry receives an Assignment
 	CheckpointFile = AssignmentFile + 1 // the socket of the server of a files-only checkpoint
+	CPUTimeFile    = CheckpointFile + 1 // the cgroup's CPU time; daemons before 0.6 omit this file and the next
+	ContentionFile = CPUTimeFile + 1    // see cgroup.IsContended
 )
 
 // Boot contains the parameters of a new sentry that its spec cannot express.
