@@ -28,9 +28,13 @@ func check(whose string, q types.Quota, used, want types.QuotaUse) error {
 		if part.what == "disk" { // pausing frees no disk space
 			remedy = "Kill sandboxes, or remove volumes, snapshots, templates, VMs or images"
 		}
-		return errdefs.WithCode(errdefs.CodeQuota, errdefs.Exhaustedf(
+		err := errdefs.WithCode(errdefs.CodeQuota, errdefs.Exhaustedf(
 			"the quota of %s is reached: it uses %s of %s %s, and this request needs %s more. %s, or contact a cluster administrator for a larger quota (%s)",
 			whose, part.write(part.used), part.write(part.limit), part.what, part.write(part.want), remedy, setting(whose, part.flag)))
+		if part.want > part.limit { // no retry can succeed
+			return err
+		}
+		return errdefs.WithRetryAfter(time.Second, err)
 	}
 	return nil
 }

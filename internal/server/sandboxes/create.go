@@ -61,6 +61,8 @@ type CreateRequest struct {
 	Seat string `json:"-"`
 	// CheckpointEvery is the interval between recovery points if neither the metadata, the template nor the project has one.
 	CheckpointEvery string `json:"-"`
+	// MaxWait limits the wait for room, unless it is zero.
+	MaxWait time.Duration `json:"-"`
 	// Puller is the caller, for a template that is an image name.
 	Puller imagecache.Caller `json:"-"`
 }

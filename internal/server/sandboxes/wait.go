@@ -59,7 +59,7 @@ func (c *Manager) waitOf(ctx context.Context, req *CreateRequest) (time.Duration
 			return 0, nil
 		}
 	}
-	return wait, nil
+	return min(wait, cmp.Or(req.MaxWait, wait)), nil
 }
 
 // createInTurn waits for room, and then creates the sandbox. When the wait is over, it makes a last attempt without the queue.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -184,6 +185,9 @@ func NameFor(t types.Template, ref string) string {
 
 // notBuilt returns the error that explains why a tag has no ready build.
 func notBuilt(t types.Template, name Name) error {
+	if b, ok := t.Build(name.Tag); ok { // Harbor follows a build only after this status and "does not exist"
+		return errdefs.NotFoundf("the image of template %q does not exist: its build is %s", name, strings.TrimSuffix(string(b.State)+": "+b.Error, ": "))
+	}
 	newest, any := t.Newest()
 	for _, b := range t.Builds {
 		if slices.Contains(b.Tags, name.Tag) {

@@ -95,7 +95,7 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 	req.Secure = !allowInsecure || body.Secure || req.Ports.Closed // an open agent would bypass closed ports
 	req.IdempotencyKey, req.Caller = r.Header.Get("Idempotency-Key"), httpio.CallerOf(r).KeyID
 	req.Puller = httpio.CallerOf(r).Puller()
-	box, err := h.sandboxes.Create(r.Context(), req)
+	box, err := h.createSandbox(w, r, req)
 	if err != nil {
 		return err
 	}
