@@ -8,14 +8,17 @@ import (
 // withHTTP1ForPython returns a configuration that does not negotiate HTTP/2 with the HTTP clients of the Python SDK. They return flow-control
 // window only as the program reads, so unread responses would block all other calls to a sandbox. One is enough with httpx, which gives each
 // stream the window of the whole connection. Three are enough with pyqwest, which has 2 MiB per stream and 5 MiB per connection.
-func (ru rules) withHTTP1ForPython(config *tls.Config) *tls.Config {
+//
+// pyqwest gets HTTP/2 for a foreign host, such as the API's, because it then repeats the requests that a stopping server refuses.
+func (ru rules) withHTTP1ForPython(config *tls.Config, foreign func(host string) bool) *tls.Config {
 	if config == nil {
 		return nil
 	}
 	http1, both := config.Clone(), config.Clone()
 	http1.NextProtos = []string{"http/1.1"}
 	both.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if isPython(hello) || isRustls(hello) && !ru.namesUserPort(hello.ServerName) {
+		name := hello.ServerName
+		if isPython(hello) || isRustls(hello) && !ru.namesUserPort(name) && (foreign == nil || !foreign(name)) {
 			return http1, nil
 		}
 		return config, nil

@@ -131,7 +131,7 @@ func TestHTTP1ForRustls(t *testing.T) {
 	rustls := []uint16{0x1302, 0x1301, 0x1303, 0xc02c, 0xc02b, 0xcca9, 0xc030, 0xc02f, 0xcca8, 0x00ff}
 	openSSL := []uint16{0x1302, 0x1303, 0x1301, 0xc02c, 0xc030, 0xcca9, 0xcca8, 0xc02b, 0xc02f, 0xc024}
 	both, host := []string{"h2", "http/1.1"}, "-"+string(testID)+".sbx.test"
-	config := newRules("sbx.test", nil).withHTTP1ForPython(&tls.Config{NextProtos: both})
+	config := newRules("sbx.test", nil).withHTTP1ForPython(&tls.Config{NextProtos: both}, func(host string) bool { return host == "api.sbx.test" })
 	for name, tt := range map[string]struct {
 		hello tls.ClientHelloInfo
 		http2 bool
@@ -139,6 +139,7 @@ func TestHTTP1ForRustls(t *testing.T) {
 		"SDK":                      {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both, CipherSuites: rustls}, false},
 		"SDK with a shared host":   {tls.ClientHelloInfo{ServerName: "sandbox.sbx.test", SupportedProtos: both, CipherSuites: rustls}, false},
 		"SDK with an IP address":   {tls.ClientHelloInfo{SupportedProtos: both, CipherSuites: rustls}, false},
+		"SDK at the API":           {tls.ClientHelloInfo{ServerName: "api.sbx.test", SupportedProtos: both, CipherSuites: rustls}, true},
 		"client of another port":   {tls.ClientHelloInfo{ServerName: "8000" + host, SupportedProtos: both, CipherSuites: rustls}, true},
 		"client without HTTP/1.1":  {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both[:1], CipherSuites: rustls}, true},
 		"curl":                     {tls.ClientHelloInfo{ServerName: "49983" + host, SupportedProtos: both, CipherSuites: openSSL}, true},

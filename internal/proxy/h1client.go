@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/proxy/h1"
 )
 
@@ -39,6 +40,8 @@ type clientConn struct {
 	remote string // host and port
 	// address is the IP address in remote.
 	address netip.Addr
+	// sandbox is the one that the TLS server name selects, if any.
+	sandbox types.SandboxID
 
 	buf      []byte // [next, end) has been read but not consumed
 	next     int
@@ -216,7 +219,7 @@ func (c *clientConn) serveRequest(ctx context.Context) bool {
 	if fail.status == statusClientGone {
 		return false
 	}
-	keep := t.body.skip(c) && t.mayKeep()
+	keep := t.body.skip(c) && t.mayKeep() && !c.outlivesSandbox(fail)
 	c.writeFailure(fail, keep)
 	if !keep {
 		c.linger()

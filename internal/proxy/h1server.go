@@ -143,6 +143,9 @@ func (s *fastServer) serveConn(ctx context.Context, conn net.Conn) {
 		err = c.serve(ctx)
 	}
 	s.leave(c)
+	if c.sandbox != "" {
+		s.proxy.dedicated.remove(c)
+	}
 	if !errors.Is(err, errHandOver) || !s.give(c, conn) {
 		_ = c.conn.Close()
 		_ = conn.Close()
@@ -198,6 +201,10 @@ func (s *fastServer) handshake(ctx context.Context, c *clientConn, conn net.Conn
 	}
 	if secured.ConnectionState().NegotiatedProtocol == "h2" {
 		return errHandOver
+	}
+	if t, ok, _ := s.proxy.resolver.rules.fromLabel(hostname(secured.ConnectionState().ServerName), ""); ok { // an invalid name selects none
+		c.sandbox = t.id
+		s.proxy.dedicated.add(c)
 	}
 	return nil
 }

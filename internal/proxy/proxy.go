@@ -134,6 +134,7 @@ type Proxy struct {
 	trace          func(context.Context, string, func(string) string) (context.Context, func(int))
 	stallTimeout   time.Duration
 	connections    atomic.Int64
+	dedicated      dedicatedConns
 }
 
 // New returns a Proxy. Run it with Serve or as the handler of an http.Server. Errors: ErrInvalid.
@@ -164,6 +165,7 @@ func New(cfg Config) (*Proxy, error) {
 		http1:          cfg.HTTP1,
 		trace:          cfg.Trace,
 		stallTimeout:   stallTimeout,
+		dedicated:      dedicatedConns{grace: dedicatedGrace, byID: map[types.SandboxID]map[*clientConn]struct{}{}},
 	}, nil
 }
 
@@ -190,11 +192,19 @@ func orDefault[T int | time.Duration](v, otherwise T) T {
 
 // Drop aborts all open requests to a sandbox and closes its connections. Call it as soon as the sandbox is known to have stopped. Without
 // it, the requests fail when the node closes their connections.
-func (p *Proxy) Drop(id types.SandboxID) { p.forwarder.guests.drop(id, errSandboxEnded) }
+func (p *Proxy) Drop(id types.SandboxID) {
+	p.forwarder.guests.drop(id, errSandboxEnded)
+	p.dedicated.ended(id)
+}
 
 // Changed handles a route change without blocking. It aborts the requests to a stopped sandbox. For a sandbox in transition it closes the
 // idle connections, so that the node sees only active requests.
-func (p *Proxy) Changed(r types.Route) { p.forwarder.guests.changed(r) }
+func (p *Proxy) Changed(r types.Route) {
+	p.forwarder.guests.changed(r)
+	if r.State.Ended() {
+		p.dedicated.ended(r.ID)
+	}
+}
 
 // NodeDown aborts the open requests to a node that has become unreachable.
 func (p *Proxy) NodeDown(id types.NodeID) { p.forwarder.guests.nodeDown(id) }

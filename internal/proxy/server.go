@@ -52,7 +52,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener, opt ServeOptions) err
 	if opt.Handler == nil {
 		opt.Handler = p
 	}
-	opt.TLS = p.resolver.rules.withHTTP1ForPython(opt.TLS)
+	opt.TLS = p.resolver.rules.withHTTP1ForPython(opt.TLS, opt.Foreign)
 	srv := p.server(opt.Handler)
 	opt.Grace = orDefault(opt.Grace, p.drainTimeout)
 	if p.http1 == HTTP1Standard {
