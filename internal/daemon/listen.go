@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/lib/socket"
+	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
 
 // headerTimeout limits how long a client may take to send the request headers. Bodies and responses have no limit.
@@ -57,10 +58,9 @@ func newEndpoint(name string, l net.Listener, h http.Handler) *endpoint {
 	}}
 }
 
-// newDrainingEndpoint returns an endpoint whose shutdown first lets the JavaScript SDK move to another server. That SDK cannot repeat a
-// request with a body that a GOAWAY has refused. Other clients can, and some take the advance GOAWAY for the connection's end.
+// newDrainingEndpoint returns an endpoint whose shutdown first lets the SDKs move to another server.
 func newDrainingEndpoint(name string, l net.Listener, met security, h http.Handler) *endpoint {
-	drainer := socket.NewDrainer(l, met.listener, func(r *http.Request) bool { return r.Header.Get("Lang") == "js" })
+	drainer := socket.NewDrainer(l, met.listener, httpio.NeedsDrain)
 	f := newEndpoint(name, drainer, drainer.Handler(h))
 	f.drainer = drainer
 	return f

@@ -20,6 +20,14 @@ func Repeatable(r *http.Request) bool {
 	return r.Method != http.MethodPost || statePath.MatchString(r.URL.Path) || r.Header.Get("Idempotency-Key") != "" && keyedPath.MatchString(r.URL.Path)
 }
 
+// NeedsDrain reports whether a stopping server should wait for a request's client to disconnect. The JavaScript SDK cannot repeat a request
+// with a body that a GOAWAY has refused, and neither SDK repeats one that meets the close of an idle HTTP/1 connection. Other clients can,
+// and some take an advance GOAWAY for the connection's end.
+func NeedsDrain(r *http.Request) bool {
+	lang := r.Header.Get("Lang")
+	return lang == "js" || lang == "python" && r.ProtoMajor == 1
+}
+
 // Interrupted returns the error for a request that may have taken effect. It invites a retry only if the request is Repeatable.
 func Interrupted(r *http.Request, why string) error {
 	err := errdefs.Unavailablef("%s, so the request may or may not have been applied", why)
