@@ -29,26 +29,28 @@ func (dc commands) envCommand() *cobra.Command {
 		Use:   "env",
 		Short: "Print the environment variables for the E2B SDKs",
 		Long: "Print shell commands that point the E2B SDKs and CLI at this host. They set the domain, the admin\n" +
-			"key and the trusted CAs.\n\n" +
+			"key, the trusted CAs and the Python SDK's connection pool. They also add this host's local name\n" +
+			"to NO_PROXY; --json and --dotenv do that only if the command itself sees a proxy variable.\n\n" +
 			"The command needs root to read the key; your shell does not. Node.js reads NODE_EXTRA_CA_CERTS\n" +
 			"before it loads any .env file, so export that variable in the shell, or use a launcher that loads\n" +
 			"the file first.",
 		Example: "  eval \"$(sudo cloister env)\"\n  sudo cloister env --dotenv > .env\n  sudo cloister env --fish | source",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
-			vars, err := dc.environment(c)
+			env, err := dc.environment(c)
 			if err != nil {
 				return err
 			}
+			vars, hosts := variables(env), localHosts(env)
 			switch {
 			case asJSON || dc.Output != command.FormatTable:
-				return dc.Encode(valuesOf(vars))
+				return dc.Encode(valuesOf(append(vars, noProxyVariables(dc.Environ, hosts)...)))
 			case dotenv:
-				return writeLines(dc.Out, vars, dotenvLine)
+				return writeLines(dc.Out, append(vars, noProxyVariables(dc.Environ, hosts)...), dotenvLine)
 			case fish:
-				return writeLines(dc.Out, vars, fishLine)
+				return writeScript(dc.Out, vars, fishLine, hosts, fishNoProxy)
 			}
-			return writeLines(dc.Out, vars, shellLine)
+			return writeScript(dc.Out, vars, shellLine, hosts, shellNoProxy)
 		},
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
@@ -58,10 +60,10 @@ func (dc commands) envCommand() *cobra.Command {
 	return c
 }
 
-// environment fetches the variables from the local daemon.
-func (dc commands) environment(c *cobra.Command) ([]variable, error) {
+// environment fetches the settings for clients from the local daemon.
+func (dc commands) environment(c *cobra.Command) (none client.LocalEnvironment, _ error) {
 	if !dc.Target.Root {
-		return nil, fmt.Errorf("only root can read this host's admin key: eval \"$(sudo %s)\"; to use your own key "+
+		return none, fmt.Errorf("only root can read this host's admin key: eval \"$(sudo %s)\"; to use your own key "+
 			"(`cloister key create`), set E2B_DOMAIN and E2B_API_KEY", commandLine("env", dc.Target.DataDir))
 	}
 	cn := clientconn.NewLocal(dc.Target.Socket(), "cloister up")
@@ -69,18 +71,24 @@ func (dc commands) environment(c *cobra.Command) ([]variable, error) {
 	env, err := cn.API.GetLocalEnvironment(c.Context())
 	if api, ok := errors.AsType[*client.APIError](err); ok && api.StatusCode == http.StatusNotFound {
 		if _, err := os.Stat(join.ChoicesPath(dc.Target.DataDir)); err == nil {
-			return nil, errors.New("this host has joined a cluster and has no API key: run `cloister env` on the server")
+			return none, errors.New("this host has joined a cluster and has no API key: run `cloister env` on the server")
 		}
-		return nil, errors.New("the running daemon is an older version: restart it")
+		return none, errors.New("the running daemon is an older version: restart it")
 	}
 	if err != nil {
-		return nil, cn.Check(err)
+		return none, cn.Check(err)
 	}
 	if env.Key == "" {
 		_, _ = fmt.Fprintf(dc.Err, "cloister: %s is missing, or its key was revoked: set E2B_API_KEY to a key from `cloister key create`\n", filepath.Join(dc.Target.DataDir, "admin.key"))
 	}
-	return variables(env), nil
+	return env, nil
 }
+
+// Settings of the Python SDK's connection pool. Each open command needs its own connection, and each sandbox has its own idle ones.
+const (
+	maxConnections = "10000" // for each origin, in place of 200
+	idleSeconds    = "10"    // in place of 300
+)
 
 // variables returns the variables that the SDKs and their HTTP libraries read. All CA variables get the full bundle. Most clients replace
 // their trust store with it. Node.js adds to its own, but would lose an organization's CAs if the variable pointed to them before.
@@ -95,6 +103,8 @@ func variables(env client.LocalEnvironment) []variable {
 		{"E2B_SANDBOX_URL", env.SandboxURL},
 		{"E2B_VOLUME_API_URL", env.APIURL},
 		{"E2B_API_KEY", env.Key},
+		{"E2B_MAX_CONNECTIONS", maxConnections},
+		{"E2B_KEEPALIVE_EXPIRY", idleSeconds},
 		{"NODE_EXTRA_CA_CERTS", env.Bundle},
 		{"SSL_CERT_FILE", env.Bundle},
 		{"REQUESTS_CA_BUNDLE", env.Bundle},
@@ -128,6 +138,17 @@ func writeLines(w io.Writer, vars []variable, line func(variable) (string, error
 		all.WriteString(text)
 	}
 	_, err := io.WriteString(w, all.String())
+	return err
+}
+
+// writeScript writes the variables, and the commands that exempt hosts from an HTTP proxy.
+func writeScript(w io.Writer, vars []variable, line func(variable) (string, error), hosts []string, noProxy func(string) string) error {
+	err := writeLines(w, vars, line)
+	for _, host := range hosts {
+		if err == nil {
+			_, err = io.WriteString(w, noProxy(host))
+		}
+	}
 	return err
 }
 

@@ -65,9 +65,56 @@ func TestEnvForms(t *testing.T) {
 
 // TestEnvWithoutDomain checks that URLs are exported if the host has no domain.
 func TestEnvWithoutDomain(t *testing.T) {
-	want := []variable{{"E2B_API_URL", "http://192.0.2.7:3000"}, {"E2B_SANDBOX_URL", "http://192.0.2.7:3002"}, {"E2B_VOLUME_API_URL", "http://192.0.2.7:3000"}}
+	want := []variable{
+		{"E2B_API_URL", "http://192.0.2.7:3000"},
+		{"E2B_SANDBOX_URL", "http://192.0.2.7:3002"},
+		{"E2B_VOLUME_API_URL", "http://192.0.2.7:3000"},
+		{"E2B_MAX_CONNECTIONS", maxConnections},
+		{"E2B_KEEPALIVE_EXPIRY", idleSeconds},
+	}
 	got := variables(client.LocalEnvironment{APIURL: "http://192.0.2.7:3000", SandboxURL: "http://192.0.2.7:3002"})
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(variable{})); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestOnlyLoopbackHostsBypassAProxy(t *testing.T) {
+	for env, want := range map[client.LocalEnvironment]string{
+		{Domain: "cloister.localhost:3002"}:                                    ".cloister.localhost",
+		{Domain: "sbx.example.org"}:                                            "",
+		{APIURL: "http://127.0.0.1:3000", SandboxURL: "http://127.0.0.1:3002"}: "127.0.0.1",
+		{APIURL: "http://localhost:3000", SandboxURL: "http://192.0.2.7:3002"}: "localhost",
+	} {
+		if got := strings.Join(localHosts(env), ","); got != want {
+			t.Errorf("%+v: got %q, want %q", env, got, want)
+		}
+	}
+}
+
+// TestEnvExtendsNoProxy checks that each format retains the user's entries. The shells evaluate their commands twice.
+func TestEnvExtendsNoProxy(t *testing.T) {
+	const host = ".cloister.localhost"
+	for before, want := range map[string]string{
+		"":                      host + " " + host,
+		"NO_PROXY=a":            "a," + host + " a," + host,
+		"no_proxy=a,b":          "a,b," + host + " a,b," + host,
+		"NO_PROXY=a no_proxy=b": "a," + host + " b," + host,
+		"no_proxy=*":            "* *",
+		"NO_PROXY=" + host:      host + " " + host,
+	} {
+		environ := append(strings.Fields(before), "HTTPS_PROXY=http://127.0.0.1:1")
+		for shell, script := range map[string]string{"sh": "set -eu\n" + shellNoProxy(host), "fish": fishNoProxy(host)} {
+			cmd := exec.CommandContext(t.Context(), shell, "-c", script+script+"/usr/bin/printenv NO_PROXY no_proxy")
+			cmd.Env = append([]string{"HOME=" + t.TempDir()}, environ...)
+			if out, err := cmd.Output(); err != nil || strings.Join(strings.Fields(string(out)), " ") != want {
+				t.Errorf("%s with %q: got %q, %v; want %q", shell, before, out, err, want)
+			}
+		}
+		if got := valuesOf(noProxyVariables(environ, []string{host})); got["NO_PROXY"]+" "+got["no_proxy"] != want {
+			t.Errorf("JSON with %q: got %q, want %q", before, got, want)
+		}
+	}
+	if got := noProxyVariables(nil, []string{host}); got != nil {
+		t.Errorf("without a proxy: got %q", got)
 	}
 }
