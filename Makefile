@@ -32,7 +32,6 @@ SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,HOME,ht
 AS_ROOT := test/script/as-root
 RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
 NPM_STAMP := node_modules/.package-lock.json
-PYTHON  ?= python3
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m
 
@@ -64,11 +63,8 @@ test test-integration test-slow test-full:
 	@$(RUNNER) $(if $(TESTS),run $(TESTS),$@ $(SUITES))
 
 .PHONY: test-python
-test-python: ## run the Python code of the README, the tutorial and examples/ with the package e2b of PYTHON (root)
-	@'$(PYTHON)' -c 'import e2b' || { echo 'Run "pip install e2b" in a virtual environment, and pass its interpreter as PYTHON.' >&2; exit 1; }
-	@$(MAKE) --no-print-directory quick-setup
-	$(AS_ROOT) env REQUIRE_HOSTS=1 go test -vet=off -count=1 -v -timeout 30m -run '^TestSandboxTutorial$$' ./test/e2e \
-		-python "$$('$(PYTHON)' -c 'import sys; print(sys.executable)')"
+test-python: test-setup ## run the tests of the Python SDK; PYTHON_PACKAGES=newest replaces the locked versions
+	@$(RUNNER) run TestPythonSDK TestPythonSDKUnderMaintenance TestPythonSDKLeavesStoppingServers TestPythonPages
 
 suites: ## list the suites; SUITES='sdk vms' limits a test target to those
 	@go run ./test/runner suites

@@ -23,11 +23,4 @@ jobs:
 
   python:
     uses: ./.github/workflows/run.yml
-    with:
-      name: python
-      command: |
-        apt-get update
-        apt-get install --yes python3-venv
-        python3 -m venv /tmp/e2b
-        /tmp/e2b/bin/pip install e2b
-        make test-python PYTHON=/tmp/e2b/bin/python
+    with: {name: newest-python, command: make test-python PYTHON_PACKAGES=newest}

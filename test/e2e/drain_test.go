@@ -5,11 +5,10 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
+	"log/slog"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,36 +17,49 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/daemon/localca"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
+	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
 // TestSDKLeavesStoppingServers replaces the server of a busy SDK many times. All servers accept from one socket.
 func TestSDKLeavesStoppingServers(t *testing.T) {
 	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "e2e"))
-	t.Run("HTTP2", func(t *testing.T) { replaceServers(t, "2", 30) })
-	t.Run("HTTP1", func(t *testing.T) { replaceServers(t, "1.1", 4) }) // the SDK takes four seconds to close an idle connection
+	program := []string{"node_modules/.bin/node", "testdata/busy-client.mjs"}
+	t.Run("HTTP2", func(t *testing.T) { replaceServers(t, program, "2", 30) })
+	t.Run("HTTP1", func(t *testing.T) { replaceServers(t, program, "1.1", 4) }) // the SDK takes four seconds to close an idle connection
 }
 
-func replaceServers(t *testing.T, version string, restarts int) {
+// TestPythonSDKLeavesStoppingServers is TestSDKLeavesStoppingServers for Python.
+func TestPythonSDKLeavesStoppingServers(t *testing.T) {
+	program := []string{harness.Python(t, "sdk"), "-B", "../python/sdk/busy_client.py"}
+	t.Run("HTTP2", func(t *testing.T) { replaceServers(t, program, "2", 30) })
+	t.Run("HTTP1", func(t *testing.T) { replaceServers(t, program, "1.1", 4) }) // an idle connection can use up the grace period
+}
+
+func replaceServers(t *testing.T, program []string, version string, restarts int) {
 	t.Helper()
-	certified := httptest.NewTLSServer(nil)
-	certified.Close()
-	ca := filepath.Join(t.TempDir(), "ca.pem")
+	certificate, err := localca.Open(t.TempDir(), "", slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, _, caErr := certificate.Bundle()
 	port, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err := errors.Join(err, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certified.Certificate().Raw}), 0o600)); err != nil {
+	if err := errors.Join(err, caErr); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = port.Close() }()
 	var out bytes.Buffer
-	sdk := exec.CommandContext(t.Context(), "node_modules/.bin/node", "testdata/busy-client.mjs")
-	sdk.Env = append(os.Environ(), "E2B_API_URL=https://"+port.Addr().String(), "E2B_API_KEY=e2b_"+strings.Repeat("0", 40), "NODE_EXTRA_CA_CERTS="+ca, "E2B_HTTP_VERSION="+version)
+	sdk := exec.CommandContext(t.Context(), program[0], program[1:]...)
+	sdk.Env = append(os.Environ(), "E2B_API_URL=https://"+port.Addr().String(), "E2B_API_KEY=e2b_"+strings.Repeat("0", 40), "NODE_EXTRA_CA_CERTS="+ca, "SSL_CERT_FILE="+ca,
+		"NO_PROXY=*", "no_proxy=*", "E2B_HTTP_VERSION="+version)
 	sdk.Stdout, sdk.Stderr = &out, &out
 	input, err := sdk.StdinPipe()
 	if err := errors.Join(err, sdk.Start()); err != nil {
 		t.Fatal(err)
 	}
-	config := &tls.Config{Certificates: certified.TLS.Certificates, NextProtos: []string{"h2", "http/1.1"}}
+	config := certificate.TLSConfig()
 	stop := func() {}
 	for range restarts {
 		next, busy := serveTimeouts(t, port, config)
@@ -80,7 +92,7 @@ func serveTimeouts(t *testing.T, port *net.TCPListener, config *tls.Config) (sto
 	secure := func(l net.Listener) net.Listener {
 		return socket.Secure(l, config, func(net.Conn) bool { return true })
 	}
-	drainer := socket.NewDrainer(l, secure, func(*http.Request) bool { return true })
+	drainer := socket.NewDrainer(l, secure, httpio.NeedsDrain)
 	var requests atomic.Int64
 	busy = make(chan struct{})
 	server := &http.Server{ConnContext: socket.WithConn, ReadHeaderTimeout: time.Minute, Handler: drainer.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -91,9 +103,12 @@ func serveTimeouts(t *testing.T, port *net.TCPListener, config *tls.Config) (sto
 	}))}
 	go func() { _ = server.Serve(drainer) }()
 	return func() {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		const grace = 10 * time.Second // the default of shutdown-grace
+		ctx, cancel := context.WithTimeout(t.Context(), grace)
 		defer cancel()
 		drainer.Drain(ctx)
+		ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 		if err := server.Shutdown(ctx); err != nil {
 			t.Error(err)
 		}

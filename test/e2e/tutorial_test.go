@@ -21,17 +21,19 @@ import (
 	"github.com/cloister-dev/cloister/test/registry"
 )
 
-// TestSandboxTutorial runs the shell and JavaScript blocks of the README and of the first tutorial. With -python, it runs their
-// Python blocks in place of the JavaScript ones, and the Python programs of examples/.
+// TestSandboxTutorial runs the shell and JavaScript blocks of the README and of the first tutorial.
 func TestSandboxTutorial(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, harness.Debian, "--pool-min", "0", "--pool-max", "0")
 	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "e2e"))
-	runPage(t, d, "README.md", 4*time.Minute, "make up", "make test")
-	runPage(t, d, "docs/tutorial/first-sandbox.md", 8*time.Minute, "make up", "sudo install ", "python3 -m venv ", "npm install ")
-	if *python != "" {
-		runSteps(t, d, pythonExamples(t), 8*time.Minute, nil)
-	}
+	runFirstPages(t, d, "")
+}
+
+// runFirstPages runs the README and the first tutorial. python is as for readStepsWith.
+func runFirstPages(t *testing.T, d *harness.Daemon, python string) {
+	t.Helper()
+	runSteps(t, d, readStepsWith(t, "README.md", python), 4*time.Minute, []string{"make up", "make test"})
+	runSteps(t, d, readStepsWith(t, "docs/tutorial/first-sandbox.md", python), 8*time.Minute, []string{"make up", "sudo install ", "python3 -m venv ", "npm install "})
 }
 
 // TestWorkspaceTutorial runs the workspace tutorial with a local registry in place of Docker Hub.
@@ -83,6 +85,12 @@ var codeBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```")
 // output in console blocks contains IDs and times, so only their commands are used.
 func readSteps(t *testing.T, page string) []step {
 	t.Helper()
+	return readStepsWith(t, page, "")
+}
+
+// readStepsWith is readSteps. If python is an interpreter, the Python blocks run in place of the JavaScript ones.
+func readStepsWith(t *testing.T, page, python string) []step {
+	t.Helper()
 	text, err := os.ReadFile(filepath.Join(harness.Root(), page))
 	if err != nil {
 		t.Fatal(err)
@@ -94,9 +102,9 @@ func readSteps(t *testing.T, page string) []step {
 			steps = append(steps, step{page: page, script: code})
 		case language == "console":
 			steps = append(steps, step{page: page, script: promptedCommands(code)})
-		case language == "python" && *python != "":
-			steps = append(steps, step{page: page, script: fmt.Sprintf("cat >step.py <<'END'\n%sEND\n%q step.py\n", code, *python)})
-		case language == "js" && *python == "":
+		case language == "python" && python != "":
+			steps = append(steps, step{page: page, script: fmt.Sprintf("cat >step.py <<'END'\n%sEND\n%q step.py\n", code, python)})
+		case language == "js" && python == "":
 			steps = append(steps, step{page: page, script: "cat >step.mjs <<'END'\n" + code + "END\nnode step.mjs\n"})
 		case language == "text" && len(steps) > 0:
 			steps[len(steps)-1].output = code
