@@ -235,7 +235,10 @@ func installParts() []part {
 		{tier: tierFull, paths: []string{"test/install/release_*"}, weight: twoCPUs, timeout: time.Hour},
 		{ // last, because `make package` deletes the packages of other architectures
 			tier: tierFull, paths: []string{"test/install"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute, prepare: []string{"machines", "package"},
-			tests: []string{"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestSandboxOnArm64", "TestPointerAuthOnArm64", "TestGoInstallWithCgo"},
+			tests: []string{
+				"TestThePackageOnACleanMachine", "TestInstallUnderSystemd", "TestBurstUnderSystemd", "TestSandboxOnArm64", "TestPointerAuthOnArm64",
+				"TestGoInstallWithCgo",
+			},
 		},
 	}
 }

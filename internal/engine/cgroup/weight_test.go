@@ -156,6 +156,28 @@ func TestGuardRestoresWeights(t *testing.T) {
 	}
 }
 
+// BenchmarkWeights measures the scheduler's system calls.
+func BenchmarkWeights(b *testing.B) {
+	c, err := Open("cloister-test-"+string(types.NewNodeID()), b.TempDir(), 0, slog.New(slog.DiscardHandler))
+	if err == nil {
+		b.Cleanup(func() { _ = c.Purge(context.Background()) })
+		err = c.Create("g", 0, defaultWeight)
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Run("read", func(b *testing.B) {
+		for b.Loop() {
+			c.CPUTime("g")
+		}
+	})
+	b.Run("write", func(b *testing.B) {
+		for i := int64(1); b.Loop(); i++ {
+			c.setWeight("g", (1+i%2)*defaultWeight)
+		}
+	})
+}
+
 func FuzzParseCPUTime(f *testing.F) {
 	for file, want := range map[string]time.Duration{
 		"1500\n": 1500, "usage_usec 7\nuser_usec 5\n": 7 * time.Microsecond, "": 0, "-1\n": 0, "usage_usec 9223372036854775807\n": 0,

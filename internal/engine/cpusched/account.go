@@ -18,9 +18,9 @@ type clock struct {
 }
 
 // advance moves the clock by the mean use of its members. least is the least vtime in the queue.
-func (c *clock) advance(by, least, maxLead time.Duration) {
+func (c *clock) advance(by, least, maxGap time.Duration) {
 	c.floor = max(c.floor, least)
-	c.now = min(max(c.now+by, c.floor), c.floor+maxLead)
+	c.now = min(max(c.now+by, c.floor), c.floor+maxGap)
 }
 
 // project is the account of a project.
@@ -101,8 +101,8 @@ type position struct {
 	load float64
 	// share is the number of CPUs that it is entitled to, as of the last check.
 	share float64
-	// requested means that a client has sent something since its turn began.
-	requested bool
+	// request is the CPU time that it may still use ahead of the queue, for a client's last request.
+	request time.Duration
 }
 
 func (g *guest) beginOperation(phase engine.Phase) {
@@ -126,13 +126,16 @@ func (g *guest) endOperation(phase engine.Phase) {
 // debt returns how far the guest is ahead of the others in its project, in CPU time per vCPU.
 func (g *guest) debt() time.Duration { return g.vtime - g.project.clock.floor }
 
+// lead returns how far the guest is ahead of its project's mean. Unlike the debt, it shrinks steadily during a round of turns.
+func (g *guest) lead() time.Duration { return g.vtime - g.project.clock.now }
+
 // rank orders a project's queue.
 func (g *guest) rank() time.Duration { return g.vtime + g.overhead }
 
 // charge books CPU time.
 func (g *guest) charge(used time.Duration) {
 	weighted := used * milliPerCPU / time.Duration(g.milliCPU)
-	g.project.total += used
+	g.project.total, g.request = g.project.total+used, max(0, g.request-used)
 	if g.stopped > 0 {
 		g.overhead += weighted
 		return

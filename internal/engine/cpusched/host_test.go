@@ -26,8 +26,7 @@ const forever = 1000 * time.Hour
 type simHost struct {
 	*Scheduler
 
-	stop context.CancelFunc
-	done chan struct{}
+	stop func()
 
 	mu            sync.Mutex
 	cgroups       map[types.SandboxID]*simGuest
@@ -57,21 +56,23 @@ type simGuest struct {
 }
 
 func newSimHost(cpus int) *simHost {
-	h := &simHost{cgroups: map[types.SandboxID]*simGuest{}, done: make(chan struct{})}
+	h := &simHost{cgroups: map[types.SandboxID]*simGuest{}}
 	h.Scheduler = New(h, cpus)
-	ctx, cancel := context.WithCancel(context.Background())
-	h.stop = func() { cancel(); <-h.done }
-	go func() { defer close(h.done); h.Run(ctx) }()
-	<-time.After(time.Millisecond) // so that no step of the kernel coincides with a tick
 	return h
 }
 
-func simulate(t *testing.T, cpus int, test func(h *simHost)) {
+func simulate(t *testing.T, cpus int, test func(t *testing.T, h *simHost)) {
 	t.Helper()
-	synctest.Test(t, func(*testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Helper()
 		h := newSimHost(cpus)
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		running.Go(func() { h.Run(ctx) })
+		h.stop = func() { cancel(); running.Wait() }
 		defer h.stop()
-		test(h)
+		<-time.After(time.Millisecond) // so that no step of the kernel coincides with a tick
+		test(t, h)
 	})
 }
 

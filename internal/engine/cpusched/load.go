@@ -54,8 +54,8 @@ func (i *interval) add(g *guest, used time.Duration) {
 }
 
 // measure updates the rate, and reports whether the guests compete for a saturated host.
-func (s *Scheduler) measure() bool {
-	total, now := s.host.CPUTime(""), time.Now()
+func (s *Scheduler) measure(now time.Time) bool {
+	total := s.host.CPUTime("")
 	s.mu.Lock()
 	s.rate = float64(total-s.total) / float64(now.Sub(s.checkedAt))
 	s.total, s.checkedAt = total, now
@@ -65,8 +65,8 @@ func (s *Scheduler) measure() bool {
 }
 
 // becameContended reports whether several guests compete for the CPUs. What they have just used is their first burst.
-func (s *Scheduler) becameContended() bool {
-	if !s.measure() {
+func (s *Scheduler) becameContended(now time.Time) bool {
+	if !s.measure(now) {
 		return false
 	}
 	readings := s.read(func(int, *guest) bool { return true })
@@ -88,8 +88,8 @@ func (s *Scheduler) becameContended() bool {
 }
 
 // staysContended adapts the scheduler to the last interval, and reports whether it is still needed.
-func (s *Scheduler) staysContended() bool {
-	saturated, intact := s.measure(), s.host.Contended(true)
+func (s *Scheduler) staysContended(now time.Time) bool {
+	saturated, intact := s.measure(now), s.host.Contended(true)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	past := s.interval

@@ -34,7 +34,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			return
 		case <-checks.C:
 		}
-		if s.becameContended() {
+		if s.becameContended(time.Now()) {
 			s.schedule(ctx, checks.C)
 		}
 	}
@@ -54,7 +54,7 @@ func (s *Scheduler) schedule(ctx context.Context, checks <-chan time.Time) {
 		case <-ticks.C:
 			s.step(time.Now())
 		case <-checks:
-			if !s.staysContended() {
+			if !s.staysContended(time.Now()) {
 				return
 			}
 		}

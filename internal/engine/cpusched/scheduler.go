@@ -100,8 +100,8 @@ func (s *Scheduler) Requested(id types.SandboxID) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.guests[id]; g != nil && g.state != unqueued {
-		g.requested = true
+	if g := s.guests[id]; g != nil {
+		g.request = requestTime
 	}
 }
 

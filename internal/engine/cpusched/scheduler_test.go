@@ -27,7 +27,8 @@ func wantShares(t *testing.T, got []float64, want ...float64) {
 
 func TestBusyGuestsTakeTurns(t *testing.T) {
 	for _, cpus := range []int{1, 2, 16} {
-		simulate(t, cpus, func(h *simHost) {
+		simulate(t, cpus, func(t *testing.T, h *simHost) {
+			t.Helper()
 			guests := h.add("a", 20*cpus, forever)
 			h.run(settleTime)
 			most := 0
@@ -42,7 +43,8 @@ func TestBusyGuestsTakeTurns(t *testing.T) {
 
 // While all guests run at once, each gets so little that it looks idle.
 func TestTurnsBeginInACrowd(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		h.foreign = 1.3
 		h.add("a", 60, forever)
 		h.run(settleTime)
@@ -54,7 +56,8 @@ func TestTurnsBeginInACrowd(t *testing.T) {
 
 func TestProjectsGetEqualShares(t *testing.T) {
 	for _, turns := range []bool{true, false} {
-		simulate(t, 2, func(h *simHost) {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
 			groups := [][]*simGuest{h.add("many", 60, forever), h.add("few", 3, forever), h.add("one", 1, forever)}
 			for _, g := range groups[0] {
 				g.tenant.TakesTurns = turns
@@ -67,7 +70,8 @@ func TestProjectsGetEqualShares(t *testing.T) {
 }
 
 func TestUnusedShareGoesToOthers(t *testing.T) {
-	simulate(t, 8, func(h *simHost) {
+	simulate(t, 8, func(t *testing.T, h *simHost) {
+		t.Helper()
 		groups := [][]*simGuest{h.add("many", 60, forever), h.add("few", 12, forever), h.add("one", 1, forever)}
 		h.run(settleTime)
 		wantShares(t, h.measureShares(time.Minute, groups), 3.5, 3.5, 1)
@@ -77,7 +81,8 @@ func TestUnusedShareGoesToOthers(t *testing.T) {
 func TestGuestsGetSharesByVCPU(t *testing.T) {
 	// With one guest of each size, every guest has a turn all the time.
 	for _, c := range []struct{ cpus, each int }{{4, 8}, {4, 1}, {2, 5}} {
-		simulate(t, c.cpus, func(h *simHost) {
+		simulate(t, c.cpus, func(t *testing.T, h *simHost) {
+			t.Helper()
 			groups := [][]*simGuest{h.add("a", c.each, forever), h.add("a", c.each, forever), h.add("a", c.each, forever)}
 			for i, group := range groups {
 				for _, g := range group {
@@ -94,7 +99,8 @@ func TestGuestsGetSharesByVCPU(t *testing.T) {
 
 func TestShortCommandsOvertake(t *testing.T) {
 	for _, project := range []string{"a", "other"} {
-		simulate(t, 2, func(h *simHost) {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
 			h.add("a", 64, forever)
 			idle := h.add(project, 1, 0)[0]
 			h.run(settleTime)
@@ -112,8 +118,27 @@ func TestShortCommandsOvertake(t *testing.T) {
 	}
 }
 
+// An agent that runs short commands faster than its share allows is slowed down evenly, and never waits for a whole round.
+func TestFrequentCommandsWaitBriefly(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
+		h.add("a", 100, forever)
+		agent := h.add("a", 1, 0)[0]
+		h.run(settleTime)
+		for range 100 {
+			h.Requested(agent.id)
+			agent.work = 40 * time.Millisecond
+			if took := h.finish(agent, agent.work); took > 3*time.Second {
+				t.Fatalf("40 ms of work took %v", took)
+			}
+			h.run(300 * time.Millisecond)
+		}
+	})
+}
+
 func TestWaitingGuestServesRequestsAndOperations(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		guests := h.add("a", 100, forever)
 		h.run(settleTime)
 		for _, g := range guests[:10] {
@@ -134,7 +159,8 @@ func TestWaitingGuestServesRequestsAndOperations(t *testing.T) {
 
 func TestOperationsLeaveCPUsForGuests(t *testing.T) {
 	for _, cpus := range []int{2, 24} {
-		simulate(t, cpus, func(h *simHost) {
+		simulate(t, cpus, func(t *testing.T, h *simHost) {
+			t.Helper()
 			groups := [][]*simGuest{h.add("a", 2*cpus, forever), h.add("a", 8*cpus, forever)}
 			for _, g := range groups[0] {
 				defer h.Prioritize(g.id, engine.GuestStopped)()
@@ -194,7 +220,8 @@ func TestNoPatternGains(t *testing.T) {
 			others map[string]int
 			fair   float64
 		}{{1, map[string]int{"a": 19}, 0.1}, {10, map[string]int{"b": 3, "c": 3}, 2.0 / 3}} {
-			simulate(t, 2, func(h *simHost) {
+			simulate(t, 2, func(t *testing.T, h *simHost) {
+				t.Helper()
 				cheats, r := h.add("a", c.cheats, forever), rand.New(rand.NewPCG(1, 2))
 				var steps []func()
 				for _, g := range cheats {
@@ -215,7 +242,8 @@ func TestNoPatternGains(t *testing.T) {
 // Forks that are killed before they repay their bursts take neither from other projects, nor from the older guests of their own.
 func TestShortLivedGuestsGainNothing(t *testing.T) {
 	for project, fair := range map[string]float64{"a": 1, "forks": 1} {
-		simulate(t, 2, func(h *simHost) {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
 			old, forks := h.add("a", 10, forever), h.add(project, 10, 100*time.Millisecond)
 			replace := func() {
 				for i, g := range forks {
@@ -236,7 +264,8 @@ func TestShortLivedGuestsGainNothing(t *testing.T) {
 // 90 guests per CPU are about what a node admits by default.
 func TestWaitIsBounded(t *testing.T) {
 	for _, rivals := range []int{0, 9} {
-		simulate(t, 2, func(h *simHost) {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
 			guests := h.add("a", 180-rivals, forever)
 			for i := range rivals {
 				h.add(string(rune('b'+i)), 1, forever)
@@ -252,7 +281,8 @@ func TestWaitIsBounded(t *testing.T) {
 }
 
 func TestVMsNeverStandStill(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		h.add("a", 20, forever)
 		vm := h.add("a", 1, forever)[0]
 		vm.tenant.TakesTurns = false
@@ -267,7 +297,8 @@ func TestVMsNeverStandStill(t *testing.T) {
 }
 
 func TestGuestsThatWaitForTheDiskGetMoreTurns(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		for _, g := range h.add("a", 60, forever) {
 			g.threads = 0.4
 		}
@@ -287,7 +318,8 @@ func TestGuestsThatWaitForTheDiskGetMoreTurns(t *testing.T) {
 }
 
 func TestWaitsAreMeasured(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		guests, idle := h.add("a", 8, forever), h.add("a", 1, 0)[0]
 		h.run(settleTime)
 		before := h.Waited(guests[0].id)
@@ -304,7 +336,8 @@ func TestWaitsAreMeasured(t *testing.T) {
 }
 
 func TestUncontendedNodePaysNothing(t *testing.T) {
-	simulate(t, 4, func(h *simHost) {
+	simulate(t, 4, func(t *testing.T, h *simHost) {
+		t.Helper()
 		h.add("a", 1000, 0)
 		h.add("a", 4, forever)
 		h.reads = 0
@@ -325,7 +358,8 @@ func TestOwnWeightsReturn(t *testing.T) {
 			h.run(settleTime)
 		},
 	} {
-		simulate(t, 2, func(h *simHost) {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
 			busy := h.add("a", 10, forever)
 			h.add("a", 3, 0)
 			h.run(settleTime)
@@ -340,7 +374,8 @@ func TestOwnWeightsReturn(t *testing.T) {
 }
 
 func TestWeightsAreWrittenAgainAfterTheGuard(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		guests := h.add("a", 40, forever)
 		h.run(settleTime)
 		for _, g := range guests {
@@ -357,7 +392,8 @@ func TestWeightsAreWrittenAgainAfterTheGuard(t *testing.T) {
 }
 
 func TestAccountsAreDropped(t *testing.T) {
-	simulate(t, 2, func(h *simHost) {
+	simulate(t, 2, func(t *testing.T, h *simHost) {
+		t.Helper()
 		h.add("stays", 4, forever)
 		gone := append(h.add("gone", 10, forever), h.add("stays", 10, forever)...)
 		h.run(settleTime)

@@ -23,7 +23,8 @@ const (
 	// tick is the interval of decisions while the node is contended.
 	tick = 20 * time.Millisecond
 	// turnTime is long enough to amortize the caches that a guest refills.
-	turnTime    = 160 * time.Millisecond
+	turnTime = 160 * time.Millisecond
+	// requestTime is enough CPU time for a file operation or a trivial command.
 	requestTime = 60 * time.Millisecond
 	// maxWait is when a waiting guest becomes due for an overdueTurn.
 	maxWait = 8 * time.Second
@@ -34,8 +35,8 @@ const (
 	maxDebt  = 200 * time.Millisecond
 	// maxCredit is how far a guest that has left its share unused can be behind.
 	maxCredit = 200 * time.Millisecond
-	// maxUrgentDebt is the debt up to which a guest's operations and requests go first.
-	maxUrgentDebt = time.Second
+	// maxLead is the lead up to which a guest's operations and requests go first.
+	maxLead = time.Second
 	// A project's limits are per CPU of the host. With more debt, its guests run only in their turns.
 	maxProjectDebt   = 500 * time.Millisecond
 	maxProjectCredit = 100 * time.Millisecond
@@ -113,6 +114,9 @@ func (s *Scheduler) update(g *guest, allowance time.Duration) {
 		if g.burst = 0; g.busy {
 			g.burst = maxBurst
 		}
+		if s.idle(g) {
+			g.request = 0
+		}
 		g.state, g.since = waiting, s.now
 	}
 	solvent := s.solvent(g.project) && (g.debt() < maxDebt || g.stopped > 0)
@@ -120,7 +124,7 @@ func (s *Scheduler) update(g *guest, allowance time.Duration) {
 	case g.state == unqueued && g.burst > noticeable && (g.burst >= allowance || !solvent):
 		g.state, g.since = waiting, s.now
 	case g.state == waiting && g.burst < minBurst && solvent:
-		g.state, g.since, g.quiet, g.requested = unqueued, s.now, 0, false
+		g.state, g.since, g.quiet = unqueued, s.now, 0
 	}
 }
 
@@ -133,7 +137,9 @@ func (s *Scheduler) turnIsOver(g *guest) bool {
 			return true
 		}
 	case requestTurn:
-		return age >= requestTime || s.idle(g)
+		if g.request == 0 {
+			return true
+		}
 	case overdueTurn:
 		return g.quiet == 0 || s.idle(g)
 	case regularTurn:
@@ -158,17 +164,17 @@ func (s *Scheduler) solvent(p *project) bool {
 func (s *Scheduler) startUrgent(queue []*guest, taken *occupancy) {
 	var due []*guest
 	for _, g := range queue {
-		if g.operations > 0 || g.requested || s.now.Sub(g.since) >= maxWait {
+		if g.operations > 0 || g.request > 0 || s.now.Sub(g.since) >= maxWait {
 			due = append(due, g)
 		}
 	}
 	slices.SortStableFunc(due, func(a, b *guest) int { return a.since.Compare(b.since) })
 	for _, g := range due {
-		may := taken.urgent < max(1, s.cpus/3) && s.solvent(g.project) && (g.debt() < maxUrgentDebt || g.stopped > 0)
+		may := taken.urgent < max(1, s.cpus/3) && s.solvent(g.project) && (g.lead() < maxLead || g.stopped > 0)
 		switch {
 		case may && g.operations > 0:
 			s.start(g, operationTurn, taken)
-		case may && g.requested:
+		case may && g.request > 0:
 			s.start(g, requestTurn, taken)
 		case taken.overdue < s.cpus && s.now.Sub(g.since) >= maxWait:
 			s.start(g, overdueTurn, taken)
@@ -201,7 +207,7 @@ func (s *Scheduler) startRegular(taken *occupancy) {
 }
 
 func (s *Scheduler) start(g *guest, kind turnKind, taken *occupancy) {
-	g.state, g.since, g.turn, g.quiet, g.requested = running, s.now, kind, 0, false
+	g.state, g.since, g.turn, g.quiet = running, s.now, kind, 0
 	taken.add(g)
 }
 

@@ -27,3 +27,19 @@ func TestMonotonicClockExcludesPauses(t *testing.T) {
 		}
 	}
 }
+
+// TestCPUClocksExcludeWaits lets a guest wait for 97% of the time. All its CPU clocks and limits advance by the same ticks.
+func TestCPUClocksExcludeWaits(t *testing.T) {
+	const length = 100 * time.Millisecond
+	booted := newPageLab(t, newTestEnv(t)).boot(128)
+	for name, g := range map[string]*pageGuest{"booted": booted, "restored": booted.clone(booted.snapshot())} {
+		g.want("compute 50ms", "ok") // spends the ticks that it has saved
+		g.check(g.e.cgroups.LimitCPU(g.spec.ID, 30))
+		before := g.e.cgroups.CPUTime(g.spec.ID)
+		g.want("compute "+length.String(), "ok")
+		if used := g.e.cgroups.CPUTime(g.spec.ID) - before; used < length*6/10 {
+			t.Errorf("the %s guest's clock shows %v, but it has used only %v", name, length, used)
+		}
+		g.check(g.e.cgroups.LimitCPU(g.spec.ID, g.spec.Limits.MilliCPU))
+	}
+}

@@ -220,6 +220,8 @@ func answer(cmd, arg string) string {
 		log := make([]byte, 1<<17)
 		n, err := syscall.Klogctl(3, log)
 		return fmt.Sprint(strings.ReplaceAll(string(log[:max(n, 0)]), "\n", ";"), err)
+	case "compute": // for that long by the process's CPU clock
+		return compute(arg)
 	case "burn":
 		for i := 0; i < 2e8; i++ {
 			_ = i * i
