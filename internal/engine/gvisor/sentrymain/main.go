@@ -68,6 +68,7 @@ func runSentry() (unix.WaitStatus, error) {
 	}
 	reuseKVM()
 	disablePointerAuth()
+	patchLate()
 	b.watch = memwatch.Install(b.size, b.Numbered)
 	compat.Install()
 	jobs.Install()

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pauth"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/tuning"
 )
 
 // reuseKVM makes a restore use the VM that the sentry created at its start. Creating another would need /proc, which is unmounted by then.
@@ -54,6 +55,24 @@ func (u *unsignedPlatform) New(opts platform.Options) (p platform.Platform, err 
 		return err
 	})
 	return p, err
+}
+
+// patchLate applies tuning.PatchLate to every systrap platform.
+func patchLate() {
+	if original, err := platform.Lookup(sentryproto.PlatformSystrap); err == nil {
+		platform.Register(sentryproto.PlatformSystrap, latePlatform{original})
+	}
+}
+
+type latePlatform struct{ platform.Constructor }
+
+// New implements platform.Constructor.
+func (l latePlatform) New(opts platform.Options) (platform.Platform, error) {
+	p, err := l.Constructor.New(opts)
+	if err != nil {
+		return nil, err
+	}
+	return tuning.PatchLate(p), nil
 }
 
 // onRestore calls f when a restore on systrap has created its platform and its memory file, before it decodes the kernel's state.

@@ -1,6 +1,10 @@
 package main
 
 import (
+	"bytes"
+	"os"
+	"runtime"
+	"strconv"
 	"syscall"
 	"time"
 )
@@ -21,4 +25,16 @@ func compute(length string) string {
 		}
 	}
 	return "ok"
+}
+
+// patched reports whether systrap has given this process its trampolines.
+func patched(calls string) bool {
+	runtime.LockOSThread()
+	n, _ := strconv.Atoi(calls)
+	for range n {
+		_ = syscall.Getppid()
+	}
+	runtime.GC() // unlike package syscall, the runtime has call sites that can be patched
+	maps, _ := os.ReadFile("/proc/self/maps")
+	return bytes.Contains(maps, []byte("[usertrap]"))
 }

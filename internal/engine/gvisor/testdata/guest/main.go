@@ -54,6 +54,8 @@ func main() {
 		exceed(arg)
 	case "getxattr":
 		getxattr(arg)
+	case "patched":
+		fmt.Print(patched(arg))
 	case "signal":
 		fmt.Print(signalInit())
 	}
@@ -222,6 +224,9 @@ func answer(cmd, arg string) string {
 		return fmt.Sprint(strings.ReplaceAll(string(log[:max(n, 0)]), "\n", ";"), err)
 	case "compute": // for that long by the process's CPU clock
 		return compute(arg)
+	case "patched": // whether a process is patched after that many system calls
+		out, err := exec.Command("/guest", "patched", arg).CombinedOutput()
+		return fmt.Sprint(string(out), " ", err)
 	case "burn":
 		for i := 0; i < 2e8; i++ {
 			_ = i * i
