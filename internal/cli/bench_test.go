@@ -37,6 +37,15 @@ func TestBenchFailsIfRequestsFail(t *testing.T) {
 	}
 }
 
+func TestBenchRejectsBadCurves(t *testing.T) {
+	w := newWorld(t)
+	for _, args := range [][]string{{"--workers", "2,0"}, {"--workload", "none"}, {"--workload", "shell", "--command", "true"}, {"--engine", "none"}} {
+		if got := w.do(append([]string{"bench", "--tier", "saturate"}, args...)...); got.code != exitUsage {
+			t.Errorf("%v: exit code %d\n%s", args, got.code, got.err)
+		}
+	}
+}
+
 func TestTablesLineUp(t *testing.T) {
 	w := newWorld(t)
 	table := w.must("node", "ls") + w.must("template", "ls")

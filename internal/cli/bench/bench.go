@@ -46,6 +46,7 @@ func Tiers() []Tier {
 		{"turns", "pause, snapshot and fork a project with many files, in turn with an empty sandbox", (*bench).turns},
 		{"work", "run git, tar, compilers and Python on each engine, in turn with the host", (*bench).work},
 		{"idle", "memory and CPU time of idle sandboxes and the daemon (on its host only)", (*bench).idle},
+		{saturateTier, "run trials with more and more workers, on each engine (only if --tier names it)", (*bench).saturate},
 	}
 }
 
@@ -56,6 +57,9 @@ type Series struct {
 	// Target is the maximum expected median on two idle cores, or 0 if there is none.
 	Target  float64   `json:"target,omitempty"`
 	Samples []float64 `json:"samples"`
+	// Engine and Workers identify a point of the saturate tier's curve.
+	Engine  string `json:"engine,omitempty"`
+	Workers int    `json:"workers,omitempty"`
 }
 
 // Percentile returns the p-th percentile (0 to 100) by the nearest-rank method, or 0 without samples.
@@ -88,6 +92,11 @@ type Config struct {
 	Trials       int
 	TrialCommand string
 	Hold         time.Duration
+	// The saturate tier runs Trials trials of Workload, a shell script, for each number of Workers on each of the Engines. Trials, Workers
+	// and Engines have defaults.
+	Workload string
+	Workers  []int
+	Engines  []string
 	// Files is the number of files in the turns tier.
 	Files int
 	// FileBytes is the file size in the transfer tier.

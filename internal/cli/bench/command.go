@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
@@ -21,6 +23,7 @@ func Command(a *command.App) *cobra.Command {
 	var cfg Config
 	var only []string
 	var mib int64
+	var workload string
 	c := &cobra.Command{
 		Use:   "bench",
 		Short: "Benchmark this installation",
@@ -29,7 +32,7 @@ func Command(a *command.App) *cobra.Command {
 			"prints every sample.\n\n" +
 			"Tiers:\n" +
 			tierHelp(),
-		Example: "  cloister bench --tier warm,cold --count 100\n  cloister bench -o json > bench.json",
+		Example: "  cloister bench --tier warm,cold --count 100\n  cloister bench --tier saturate --workload shell --workers 2,64\n  cloister bench -o json > bench.json",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
 			chosen, err := chooseTiers(only)
@@ -41,6 +44,9 @@ func Command(a *command.App) *cobra.Command {
 			}
 			if cfg.Trials < 0 || cfg.Hold < 0 {
 				return &command.UsageError{Err: errors.New("--trials and --hold must not be negative")}
+			}
+			if err := configureCurve(&cfg, workload, c.Flags()); err != nil {
+				return &command.UsageError{Err: err}
 			}
 			if cfg.Conn, err = a.Target.Connect(); err != nil {
 				return err
@@ -63,14 +69,38 @@ func Command(a *command.App) *cobra.Command {
 	config.ListVar(f, &only, "tier", "", "run only these `tiers`")
 	f.IntVar(&cfg.Samples, "count", 30, "take `N` samples per sequential tier")
 	f.IntVar(&cfg.Parallel, "parallel", 50, "create `N` sandboxes concurrently in the parallel and crowd tiers")
-	f.IntVar(&cfg.Trials, "trials", 0, "run `N` trials in the crowd tier (default: as many as --parallel)")
-	f.StringVar(&cfg.TrialCommand, "command", "true", "shell `command` of each trial in the crowd tier")
+	f.IntVar(&cfg.Trials, "trials", 0, "run `N` trials in the crowd tier (default: as many as --parallel), and per number of workers in the saturate tier (default: 2 per worker, and at least 10 per CPU)")
+	f.StringVar(&cfg.TrialCommand, "command", "true", "shell `command` of each trial in the crowd tier; in the saturate tier, it replaces --workload")
+	f.IntSliceVar(&cfg.Workers, "workers", nil, "`numbers` of workers in the saturate tier (default: 1, 4, 16 and 32 per CPU of the nodes)")
+	f.StringVar(&workload, "workload", "build", "`name` of the saturate tier's workload: build (git, gcc and Python), shell (pipelines) or tests (doctests of Python's library)")
+	config.ListVar(f, &cfg.Engines, "engine", "", "run the saturate tier only on these `engines`")
 	f.DurationVar(&cfg.Hold, "hold", 5*time.Second, "how long sandboxes idle: after the command in the crowd tier, and before the measurement in the idle tier")
 	f.IntVar(&cfg.Idle, "sandboxes", 100, "create `N` sandboxes in the idle tier")
 	f.IntVar(&cfg.Files, "files", 32000, "create `N` files in the turns tier")
 	f.Int64Var(&mib, "mib", 100, "file size in `MiB` for the transfer tier")
 	f.StringVarP(&cfg.Template, "template", "t", "base", "`name` of the template to measure")
 	return c
+}
+
+// configureCurve checks the flags of the saturate tier, and selects its workload.
+func configureCurve(cfg *Config, workload string, flags *pflag.FlagSet) error {
+	if slices.ContainsFunc(cfg.Workers, func(n int) bool { return n < 1 || n > maxWorkers }) {
+		return fmt.Errorf("each number of --workers must be from 1 to %d", maxWorkers)
+	}
+	for _, name := range cfg.Engines {
+		if _, err := types.ParseEngine(name); err != nil {
+			return err
+		}
+	}
+	switch cfg.Workload = workloads[workload]; {
+	case cfg.Workload == "":
+		return fmt.Errorf("unknown workload %q; use build, shell or tests, or pass --command", workload)
+	case flags.Changed("command") && flags.Changed("workload"):
+		return errors.New("pass either --workload or --command")
+	case flags.Changed("command"):
+		cfg.Workload = cfg.TrialCommand
+	}
+	return nil
 }
 
 func tierHelp() string {
@@ -83,7 +113,7 @@ func tierHelp() string {
 
 func chooseTiers(names []string) ([]Tier, error) {
 	if len(names) == 0 {
-		return Tiers(), nil
+		return slices.DeleteFunc(Tiers(), func(t Tier) bool { return t.Name == saturateTier }), nil
 	}
 	var out []Tier
 	for _, n := range names {

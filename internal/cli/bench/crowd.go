@@ -31,34 +31,47 @@ func (b *bench) crowd(ctx context.Context) (Result, error) {
 		out.Series = append(out.Series, Series{Name: name, Unit: "ms"})
 	}
 	var mu sync.Mutex
-	var failed failures
-	var workers errgroup.Group
-	workers.SetLimit(b.Parallel)
 	trials, begin := cmp.Or(b.Trials, b.Parallel), time.Now()
+	passed, err := b.runTrials(ctx, b.Parallel, trials, func(i int) error {
+		took, err := b.trial(ctx, i)
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for step, d := range took {
+			out.Series[step].Samples = append(out.Series[step].Samples, ms(d))
+		}
+		return nil
+	})
+	if err != nil {
+		out.Errors = []string{err.Error()}
+	}
+	out.Series = append(out.Series,
+		Series{Name: "passed", Unit: fmt.Sprintf("of %d trials", trials), Samples: []float64{float64(passed)}},
+		Series{Name: "whole job", Unit: "s", Samples: []float64{time.Since(begin).Seconds()}})
+	return out, ctx.Err()
+}
+
+// runTrials runs the trials with the given number of workers, and continues after failures. The error summarizes them.
+func (b *bench) runTrials(ctx context.Context, workers, trials int, trial func(number int) error) (passed int, err error) {
+	var failed failures
+	var group errgroup.Group
+	group.SetLimit(workers)
 	for i := 0; i < trials && ctx.Err() == nil; i++ {
-		workers.Go(func() error {
-			took, err := b.trial(ctx, i)
-			if err != nil {
+		group.Go(func() error {
+			if err := trial(i); err != nil {
 				failed.add(err)
 				b.failed.add(fmt.Errorf("trial %d: %w", i, err))
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			for step, d := range took {
-				out.Series[step].Samples = append(out.Series[step].Samples, ms(d))
 			}
 			return nil
 		})
 	}
-	_ = workers.Wait() // each records its own failure
+	_ = group.Wait() // each records its own failure
 	if failed.count > 0 {
-		out.Errors = []string{fmt.Sprintf("%d of %d trials failed; the first: %v", failed.count, trials, failed.first)}
+		err = fmt.Errorf("%d of %d trials failed; the first: %w", failed.count, trials, failed.first)
 	}
-	out.Series = append(out.Series,
-		Series{Name: "passed", Unit: fmt.Sprintf("of %d trials", trials), Samples: []float64{float64(trials - failed.count)}},
-		Series{Name: "whole job", Unit: "s", Samples: []float64{time.Since(begin).Seconds()}})
-	return out, ctx.Err()
+	return trials - failed.count, err
 }
 
 // trial creates a sandbox, uploads a task, runs the command, waits as for a model, checks the task and kills the sandbox.
@@ -69,7 +82,7 @@ func (b *bench) trial(ctx context.Context, number int) (took [stepCount]time.Dur
 		return do()
 	}
 	var s client.Sandbox
-	if err := timed(stepCreate, func() (err error) { s, err = b.createAsSDK(ctx); return err }); err != nil { // it may wait for room
+	if err := timed(stepCreate, func() (err error) { s, err = b.createAsSDK(ctx, nil); return err }); err != nil { // it may wait for room
 		return took, fmt.Errorf("create: %w", b.Conn.Check(err))
 	}
 	defer func() { _ = timed(stepKill, func() error { b.kill(ctx, s); return nil }) }() // kill records its own failure

@@ -29,13 +29,21 @@ func (b *bench) create(ctx context.Context, memory int64) (client.Sandbox, time.
 		})
 		return s, time.Since(begin), b.Conn.Check(err)
 	}
-	s, err := b.createAsSDK(ctx)
+	s, err := b.createAsSDK(ctx, nil)
 	return s, time.Since(begin), b.Conn.Check(err)
 }
 
 // createAsSDK creates a sandbox with the request that the E2B SDK sends.
-func (b *bench) createAsSDK(ctx context.Context) (client.Sandbox, error) {
-	resp, err := b.Conn.Post(ctx, "/v2/sandboxes", fmt.Sprintf(`{"templateID":%q,"timeout":900}`, b.Template))
+func (b *bench) createAsSDK(ctx context.Context, metadata map[string]string) (client.Sandbox, error) {
+	request := map[string]any{"templateID": b.Template, "timeout": 900}
+	if metadata != nil {
+		request["metadata"] = metadata
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return client.Sandbox{}, err
+	}
+	resp, err := b.Conn.Post(ctx, "/v2/sandboxes", string(body))
 	if err != nil {
 		return client.Sandbox{}, err
 	}
