@@ -34,3 +34,9 @@ jobs:
     with:
       name: newest-gvisor
       command: make test-setup try-gvisor GVISOR=go # the branch of gVisor that builds without Bazel
+
+  frameworks:
+    uses: ./.github/workflows/run.yml
+    with:
+      name: newest-frameworks
+      command: make test-slow SUITES=frameworks PYTHON_PACKAGES=newest

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
@@ -37,9 +38,19 @@ func TestTemplateEnvironment(t *testing.T) {
 // serveSlimDebian returns the reference of an image in a registry of the test.
 func serveSlimDebian(t *testing.T, d *harness.Daemon) string {
 	t.Helper()
+	return registry.New(t, "").Push("slim:latest", slimImage(t, d))
+}
+
+// slimImage returns an image of slimDebian, with the given files of the host.
+func slimImage(t *testing.T, d *harness.Daemon, hostFiles ...string) v1.Image {
+	t.Helper()
 	id, archive := mustCLI(t, d, "sandbox", "create", "--timeout", "30m"), filepath.Join(t.TempDir(), "slim.tar")
+	for _, file := range hostFiles {
+		mustCLI(t, d, "sandbox", "cp", "--user", "root", file, id+":"+file)
+	}
 	mustCLI(t, d, "sandbox", "exec", "--user", "root", id, slimDebian)
 	mustCLI(t, d, "sandbox", "cp", id+":/tmp/slim.tar", archive)
+	mustCLI(t, d, "sandbox", "kill", id)
 	files, err := tarball.LayerFromFile(archive, tarball.WithCompressionLevel(gzip.NoCompression))
 	if err != nil {
 		t.Fatal(err)
@@ -48,6 +59,5 @@ func serveSlimDebian(t *testing.T, d *harness.Daemon) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ref := registry.New(t, "").Push("slim:latest", img)
-	return ref
+	return img
 }

@@ -23,7 +23,7 @@ func suites() []suite {
 		{"linux", "differences from Linux, and programs in a terminal", linuxParts()},
 		{"console", "the web console in a browser, and single sign-on", consoleParts()},
 		{"sdk", "E2B's SDKs and CLI, MCP, and the built-in templates", sdkParts()},
-		{"frameworks", "the E2B adapters of agent frameworks from npm", frameworkParts()},
+		{"frameworks", "the E2B adapters of agent frameworks from npm and PyPI", frameworkParts()},
 		{"cluster", "joins, drains, failover, certificates and chaos", clusterParts()},
 		{"sandboxes", "lifecycle, builds, limits and the feature matrix", sandboxParts()},
 		{"vms", "VMs, their images and workshops", vmParts()},
@@ -124,7 +124,10 @@ func sdkParts() []part {
 func frameworkParts() []part {
 	return []part{{
 		tier: tierSlow, paths: []string{"test/e2e/frameworks_*"}, weight: oneCPU, timeout: 25 * time.Minute,
-		inputs: []string{"internal/guest", "internal/node/builder", "internal/proxy", "internal/server/api/e2b", "internal/server/templates", "test/e2e/frameworks*"},
+		inputs: []string{
+			"docs/how-to/frameworks.md", "examples/README.md", "examples/harbor", "examples/inspect", "internal/guest", "internal/node/builder", "internal/proxy",
+			"internal/server/api/e2b", "internal/server/templates", "test/e2e/frameworks*", "test/python",
+		},
 	}}
 }
 

@@ -4,30 +4,8 @@ import { Agent } from '@mastra/core/agent'
 import { Workspace } from '@mastra/core/workspace'
 import { createDefaultMountableTemplate, E2BSandbox } from '@mastra/e2b'
 import { Sandbox, Template } from 'e2b'
+import { mastraModel } from './scripted.mjs'
 import { download, serve } from './server.mjs'
-
-/** Returns a model that runs one command, and then replies with the result. */
-const scripted = command => ({
-  specificationVersion: 'v2',
-  provider: 'test',
-  modelId: 'scripted',
-  supportedUrls: {},
-  doGenerate({ prompt }) {
-    const result = prompt.find(message => message.role === 'tool')
-    const call = {
-      type: 'tool-call',
-      toolCallId: 'call',
-      toolName: 'mastra_workspace_execute_command',
-      input: JSON.stringify({ command }),
-    }
-    return Promise.resolve({
-      content: [result ? { type: 'text', text: JSON.stringify(result.content[0].output) } : call],
-      finishReason: result ? 'stop' : 'tool-calls',
-      usage: {},
-      warnings: [],
-    })
-  },
-})
 
 function open(t, options) {
   const sandbox = new E2BSandbox(options)
@@ -38,7 +16,7 @@ function open(t, options) {
 test('concurrent agents build the default template, and run a command', async t => {
   const work = async n => {
     const workspace = new Workspace({ sandbox: open(t, {}) })
-    const model = scripted(`command -v s3fs && python3 -c 'print("answer", ${n} * 7)'`)
+    const model = mastraModel(`command -v s3fs && python3 -c 'print("answer", ${n} * 7)'`)
     const agent = new Agent({ id: 'coder', name: 'coder', instructions: 'Use the sandbox.', model, workspace })
     assert.match((await agent.generate('Compute it')).text, new RegExp(`answer ${n * 7}`))
   }

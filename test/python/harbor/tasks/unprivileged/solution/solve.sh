@@ -1,0 +1,2 @@
+#!/bin/bash
+echo "$(id -un) $PWD $FROM_IMAGE $FROM_TASK ${PATH%%:*}" >seen
