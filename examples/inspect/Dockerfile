@@ -1,2 +1,3 @@
 FROM e2bdev/base
-WORKDIR /app
+# The E2B adapter writes a sample's files to root's home, so commands have to start there.
+WORKDIR /root
