@@ -51,6 +51,14 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 		talk(t, c.Client(), "stored", "", "start 1")
 		kinds = append(kinds, "image", "vm")
 	}
+	var options []string // of the project, as `project show` prints them
+	if minor >= 5 {
+		cli("project create-wait stored 7m")
+		cli("project retention stored --snapshots 33d")
+		cli("project set-services stored 192.0.2.7:8000")
+		cli("vm rotate-token stored")
+		options = []string{"7m", "33d", "192.0.2.7:8000"}
+	}
 	if minor >= 3 {
 		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, old, c.Server.DataDir(), file)
 		hasAll(t, out, code, 0)
@@ -68,6 +76,9 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 	}
 	checkRecords := func() {
 		t.Helper()
+		if options != nil {
+			cli("project show stored", options...)
+		}
 		for _, kind := range kinds {
 			cli(kind+" ls", "stored")
 		}
